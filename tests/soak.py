@@ -58,7 +58,7 @@ class Part:
 
 def python(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
     """Run Python in the project with more of an environment."""
-    paths = f"{ROOT / 'tests'}{os.pathsep}{ROOT}"
+    paths = f"{ROOT / 'tests'}{os.pathsep}{ROOT / 'src'}"
     return subprocess.run(
         [sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True,
         env={**os.environ, "PYTHONPATH": paths, "PSDB_RANDOM": "1", **env},
@@ -314,6 +314,7 @@ def soak(names: list[str], state: dict[str, Any], end: float) -> list[str]:
             first = totals.get(name, {}).get(part.unit, 0)
             started = time.monotonic()
             outcome = part.run(first, count)
+            totals = read_totals(REPORT.read_text(encoding="utf-8"))  # other parts may run beside
             add(totals, name, outcome)
             left[name] -= count
             failed += outcome.failures
