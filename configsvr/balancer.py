@@ -66,7 +66,7 @@ class Balancer:
     async def round(self) -> int:
         """Do one round; return how many ranges moved."""
         member = self.member
-        shards = store.documents(member, "shards")
+        shards = store.shards(member)
         collections = store.documents(member, "collections")
         if len(shards) < 2 or not collections:
             return 0
@@ -74,9 +74,10 @@ class Balancer:
         sizes = await owned_sizes(member)
         planned: list[Move] = []
         busy: set[str] = set()
-        collections = [
-            row for row in collections if store.find(member, "collections", row["_id"]) is not None
-        ]  # some may have been dropped meanwhile
+        collections = [  # some may have changed meanwhile
+            row for row in store.documents(member, "collections")
+            if chunks.is_sharded(row) and store.find(member, store.COORDINATORS, row["_id"]) is None
+        ]
         self._placed = {
             row["_id"]: self._placed[row["_id"]] for row in collections
             if row["_id"] in self._placed
@@ -134,7 +135,7 @@ class Balancer:
             return
         for row in collections:
             ns = row["_id"]
-            is_there = store.find(member, "collections", ns) is not None
+            is_there = store.find(member, "collections", ns) == row
             if row.get("enableAutoMerge") is False or not is_there:
                 continue
             seen = self._place(row)
@@ -165,7 +166,7 @@ async def _mark_jumbo(member: Member, ns: str, chunk: Document) -> None:
 async def owned_sizes(member: Member) -> dict[str, dict[str, int]]:
     """Return by collection and shard how many bytes of documents it owns."""
     sizes: dict[str, dict[str, int]] = {}
-    for row in store.documents(member, "shards"):
+    for row in store.shards(member):
         reply = await member.sharding.peer(row["host"]).command("admin", {"_shardsvrOrphans": 1})
         for part in reply["collections"]:
             sizes.setdefault(part["ns"], {})[row["_id"]] = int(part["ownedSizeBytes"])

@@ -67,7 +67,7 @@ async def collection_status(request: Request) -> Reply:
     split_namespace(ns)
     found = chunks.map_of(member, ns)
     size = found.chunk_bytes
-    by_name = {row["_id"]: row for row in store.documents(member, "shards")}
+    by_name = {row["_id"]: row for row in store.shards(member)}
     sizes = (await owned_sizes(member)).get(ns, {})
     placed = Placement(member, chunks.map_of(member, ns))
     reply: Document = {"chunkSize": size / 2**20, "balancerCompliant": True}

@@ -15,7 +15,9 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.namespaces import check_database_name
 from psdb_base.values import Document
-from psdb_configsvr import store
+from psdb_configsvr import key_analysis, store
+from psdb_configsvr.foreign import engines
+from psdb_server.access.client_login import client_host
 from psdb_server.command import Command, Reply, Request
 from psdb_server.fields import Field
 from psdb_shardsvr.catalogue.collections import member_of
@@ -23,6 +25,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.sharding.primary_only import detached
 from psdb_wire.connectors import addresses, set_name
 
+CONFIG_SHARD: Final = "config"
 _INTERNAL: Final = ("admin", "config", "local")
 
 
@@ -71,7 +74,9 @@ def _check_strange(member: Member, host: str) -> None:
                 )
 
 
-async def _register(member: Member, host: str, name: str | None) -> str:
+async def _register(
+    member: Member, host: str, name: str | None, engine: Document | None = None
+) -> str:
     await store.ready(member, "shards")
     existing = _existing(member, host, name)
     if existing is not None:
@@ -85,6 +90,7 @@ async def _register(member: Member, host: str, name: str | None) -> str:
         raise MongoError(Code.ILLEGAL_OPERATION, f"A shard named {name} already exists")
     store.write(member, [("shards", {
         "_id": name, "host": host, "state": 1, "topologyTime": member.clock.tick(),
+        **({} if engine is None else {"engine": engine}),
     })])
     return name
 
@@ -95,13 +101,14 @@ async def add_shard(request: Request) -> Reply:
     host, name = str(request.target), args.get("name")
     if "maxSize" in args:
         raise MongoError(40415, "BSON field 'addShard.maxSize' is an unknown field.")
-    if name == "config":
+    if name == CONFIG_SHARD:
         raise MongoError(Code.BAD_VALUE, "use of shard replica set with name 'config' is not "
                          "allowed")
     if not host or not all(addresses(host)):
         raise MongoError(Code.FAILED_TO_PARSE, f"'{host}' names no host of a shard")
     is_new = _existing(member, host, name) is None
-    peer = member.sharding.peer(host)
+    engine, login = await engines.recognise(member, host, args), engines.login_of(args)
+    peer = member.sharding.peer(host if engine is None else client_host(host, login))
     try:
         hello = await peer.command("admin", {"hello": 1})
         listed = await peer.command("admin", {"listDatabases": 1, "nameOnly": True})
@@ -114,16 +121,32 @@ async def add_shard(request: Request) -> Reply:
     if is_new:
         _check_strange(member, host)
         _check_databases(member, host, names)
-    added = await _register(member, peer.follow() or host, name)
-    await peer.command("admin", {
-        "_shardsvrSetIdentity": 1, "shardName": added,
-        "configsvrConnectionString": own_host(member, args.get("configdb")),
-    })
+    if engine is None:
+        added = await _register(member, peer.follow() or host, name)
+        await peer.command("admin", {
+            "_shardsvrSetIdentity": 1, "shardName": added,
+            "configsvrConnectionString": own_host(member, args.get("configdb")),
+        })
+    else:
+        await engines.keep_login(member, host, login)
+        added = await _register(member, host, name, engine)
     if is_new:
         for database in names:
             await _create_database(member, database, added)
         await store.note(member, "addShard", "", {"name": added, "host": host})
     return {"shardAdded": added}
+
+
+async def become_shard(request: Request) -> Reply:
+    """`transitionFromDedicatedConfigServer`: the config servers hold users' data too."""
+    member = member_of(request)
+    host = own_host(member, request.args.get("configdb"))
+    await member.sharding.peer(host).command("admin", {
+        "_shardsvrSetIdentity": 1, "shardName": CONFIG_SHARD, "configsvrConnectionString": host,
+    })
+    await _register(member, host, CONFIG_SHARD)
+    await store.note(member, "addShard", "", {"name": CONFIG_SHARD, "host": host})
+    return {}
 
 
 def _check_server(host: str, hello: Document) -> None:
@@ -177,7 +200,10 @@ async def get_shards(request: Request) -> Reply:
     """Return all shards, and up to where change streams lack the events of those removed."""
     member = member_of(request)
     removed = [str(row["lastEvent"]) for row in store.unordered(member, "removedShards")]
-    return {"shards": store.documents(member, "shards"), "lostUpTo": max(removed, default="")}
+    return {
+        "shards": store.documents(member, "shards"), "lostUpTo": max(removed, default=""),
+        "foreign": engines.for_routers(member),
+    }
 
 
 async def get_database(request: Request) -> Reply:
@@ -222,9 +248,8 @@ async def _create_database(member: Member, name: str, primary: str | None) -> Do
                 f"db already exists with different case already have: [{row['_id']}] trying to "
                 f"create [{name}]",
             )
-    shards = [
-        shard["_id"] for shard in store.documents(member, "shards") if not shard.get("draining")
-    ]
+    rows = store.shards(member) if primary is None else store.documents(member, "shards")
+    shards = [shard["_id"] for shard in rows if not shard.get("draining")]
     if not shards:
         raise MongoError(Code.SHARD_NOT_FOUND, "No non-draining shard found")
     if primary is None:
@@ -265,7 +290,7 @@ async def report_router(request: Request) -> Reply:
         "up": Int64(request.args["up"]),
         "waiting": True,
     })])
-    return {}
+    return {"analyzers": key_analysis.analyzers(member)}
 
 
 COMMANDS = (
@@ -304,8 +329,17 @@ COMMANDS = (
     ),
     Command(
         "addShard", detached(add_shard),
-        (Field("name", "string"), Field("maxSize", "number"), Field("configdb", "string")),
+        (
+            Field("name", "string"), Field("maxSize", "number"), Field("configdb", "string"),
+            Field("foreign", "bool"), Field("user", "string"), Field("pwd", "string"),
+            Field("authSource", "string"),
+        ),
         target="string", admin_only=True, writes=True, write_concern=True,
         help="Register a shard.",
+    ),
+    Command(
+        "transitionFromDedicatedConfigServer", detached(become_shard),
+        (Field("configdb", "string"),), target="any", admin_only=True, writes=True,
+        write_concern=True, help="Make the config servers a shard.",
     ),
 )

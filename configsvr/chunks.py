@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from bson.binary import Binary
+from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
@@ -55,6 +56,12 @@ class Map:
     def chunks(self) -> list[Document]:
         """All documents of `config.chunks`, by bounds."""
         return self.between(None, None)
+
+    @property
+    def owners(self) -> list[str]:
+        """The shards that have chunks, by name."""
+        shards = [row["_id"] for row in store.shards(self.member)]
+        return [shard for shard in shards if self.of_shard(shard, limit=1)]
 
     @property
     def version(self) -> Timestamp:
@@ -146,15 +153,28 @@ class Map:
             "timestamp": self.row["timestamp"], "key": self.row["key"],
             "unique": self.row["unique"], "version": self.shard_version(shard),
             "collectionVersion": self.version,
-        }
+        } | ({} if is_sharded(self.row) else {"unsplittable": True})
 
 
 def map_of(member: Member, ns: str) -> Map:
     """Return a collection's chunks; 118 NamespaceNotSharded when there are none."""
     row = store.find(member, "collections", ns)
-    if row is None:
+    if row is None or not is_sharded(row):
         raise _not_sharded(ns)
     return Map(member, row)
+
+
+def is_sharded(row: Document | None) -> bool:
+    """Tell whether a row is of a sharded collection; one that was moved as a whole has one too."""
+    return row is not None and not row.get("unsplittable")
+
+
+def new_epoch(member: Member) -> Document:
+    """Return the fields of a collection's row that make all earlier versions stale."""
+    return {
+        "lastmodEpoch": member.world.random.object_id(),
+        "lastmod": DatetimeMS(member.world.clock.now_ms()), "timestamp": member.clock.tick(),
+    }
 
 
 def _not_sharded(ns: str) -> MongoError:

@@ -6,12 +6,10 @@ parts, the name cannot be used again.
 
 from __future__ import annotations
 
-from typing import Any
-
 from psdb_base.errors import MongoError
-from psdb_configsvr import chunks, store
+from psdb_configsvr import store
 from psdb_configsvr.participants import command_on
-from psdb_configsvr.zones import zones_of
+from psdb_configsvr.zones import with_chunks
 from psdb_server.command import Command, Reply, Request
 from psdb_server.fields import Field
 from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
@@ -30,7 +28,7 @@ async def _forget(change: Coordinator) -> bool:
     """
     member, ns = change.member, change.ns
     await store.ready(member, "chunks", "collections", "tags", store.COORDINATORS)
-    gone: list[tuple[str, Any]] = [("tags", tag["_id"]) for tag in zones_of(member, ns)]
+    gone = with_chunks(member, ns)
     row = store.find(member, "collections", ns)
     if row is None:
         if gone:
@@ -38,7 +36,6 @@ async def _forget(change: Coordinator) -> bool:
             await store.settled(member)
         change.tell({"dropped": False})
         return False
-    gone += [("chunks", chunk["_id"]) for chunk in chunks.Map(member, row).chunks]
     change.begin_with([], [("collections", ns), *gone], uuid=row["uuid"])
     await store.settled(member)
     await store.note(member, "dropCollection.start", ns, {})
@@ -49,7 +46,7 @@ async def _drop_parts(change: Coordinator) -> None:
     """Have every shard drop its part; one that is away does not keep the others from it."""
     member, ns = change.member, change.ns
     failed: MongoError | None = None
-    for shard in store.documents(member, "shards"):
+    for shard in store.shards(member):
         try:
             await command_on(member, shard["_id"], {
                 "_shardsvrDropPart": 1, "ns": ns, "uuid": change.document["uuid"],

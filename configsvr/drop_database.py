@@ -20,7 +20,8 @@ from bson.binary import Binary
 from psdb_base.values import Document
 from psdb_configsvr import routing, store
 from psdb_configsvr.drop_collection import DROP
-from psdb_configsvr.participants import block, check_not_fenced, command_on, unblock
+from psdb_configsvr.foreign import engines, leases
+from psdb_configsvr.participants import block, check_not_fenced, command_on, shard_row, unblock
 from psdb_server.command import Command, Reply, Request
 from psdb_server.fields import Field
 from psdb_server.namespaces import split_namespace
@@ -65,14 +66,21 @@ async def _drop(change: Coordinator) -> None:
     known = store.find(member, "databases", db)
     primary = None if known is None else known["primary"]
     part: Document = {"_shardsvrDropDatabasePart": 1, "database": db, "id": change.document["id"]}
-    for shard in store.documents(member, "shards"):
+    for shard in store.shards(member):
         if shard["_id"] != primary:
             await command_on(member, shard["_id"], part)
-    identifier = await block(change, [] if primary is None else [primary])
-    if primary is not None:
-        await command_on(member, primary, part)
-    await _commit(change, identifier)
-    await unblock(change)
+    if primary is not None and engines.is_foreign(member, primary):
+        async with leases.sealed(member, db):
+            identifier = await change.new_attempt()
+            way = engines.way_to(member, shard_row(member, primary, any_engine=True))
+            await way.command(db, {"dropDatabase": 1})
+            await _commit(change, identifier)
+    else:
+        identifier = await block(change, [] if primary is None else [primary])
+        if primary is not None:
+            await command_on(member, primary, part)
+        await _commit(change, identifier)
+        await unblock(change)
     await store.note(member, "dropDatabase", db, {})
 
 

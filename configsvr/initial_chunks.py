@@ -65,12 +65,7 @@ def check(
             "numInitialChunks and presplitHashedZones are not supported when the collection is "
             "not empty",
         )
-    most = _CHUNKS_MAX * len(_shards(member))
-    if count > most:
-        raise MongoError(
-            Code.INVALID_OPTIONS,
-            f"numInitialChunks cannot be more than {most}, {_CHUNKS_MAX} for each shard",
-        )
+    check_count(member, count)
     zones = _zones(member, ns, pattern)
     if presplit:
         _check_presplit(pattern, zones)
@@ -78,6 +73,16 @@ def check(
         raise MongoError(
             Code.INVALID_OPTIONS,
             "numInitialChunks needs presplitHashedZones when the hashed field is not the first one",
+        )
+
+
+def check_count(member: Member, count: int) -> None:
+    """Raise 72 for more first chunks than the shards take."""
+    most = _CHUNKS_MAX * len(open_shards(member))
+    if count > most:
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            f"numInitialChunks cannot be more than {most}, {_CHUNKS_MAX} for each shard",
         )
 
 
@@ -136,24 +141,24 @@ def _zones(member: Member, ns: str, pattern: KeyPattern) -> list[Document]:
     return sorted(rows, key=lambda row: pattern.bound_key(row["min"]))
 
 
-def _shards(member: Member, zone: str | None = None) -> list[str]:
+def open_shards(member: Member, zone: str | None = None) -> list[str]:
     """Return the shards that take chunks, of a zone or all."""
     return sorted(
-        row["_id"] for row in store.unordered(member, "shards")
+        row["_id"] for row in store.shards(member)
         if not row.get("draining") and (zone is None or zone in row.get("tags", []))
     )
 
 
 def _by_hash(member: Member, pattern: KeyPattern, count: int, primary: str) -> list[Part]:
     """Spread the hashes evenly over all shards."""
-    shards = _shards(member)
+    shards = open_shards(member)
     wanted = count or len(shards)
     owners = [shards[at * len(shards) // wanted] for at in range(wanted)]
-    bounds = [pattern.lowest, *_hashes(pattern, pattern.lowest, wanted), pattern.highest]
+    bounds = [pattern.lowest, *hash_bounds(pattern, pattern.lowest, wanted), pattern.highest]
     return list(zip(bounds, bounds[1:], owners if wanted > 1 else [primary], strict=False))
 
 
-def _hashes(pattern: KeyPattern, low: Document, count: int) -> list[Document]:
+def hash_bounds(pattern: KeyPattern, low: Document, count: int) -> list[Document]:
     """Return the bounds that cut the hashes evenly, behind the first fields of `low`."""
     assert pattern.hashed is not None
     step = 2**64 // count
@@ -170,7 +175,7 @@ def _by_zones(
 ) -> list[Part]:
     """Make chunks for each zone on its shards; the gaps between go to all shards in turn."""
     key = pattern.bound_key
-    gaps = cycle(_shards(member))
+    gaps = cycle(open_shards(member))
     taken: dict[str, int] = {}
     shares = _shares(member, zones, args.get("numInitialChunks", 0))
     parts: list[Part] = []
@@ -178,7 +183,7 @@ def _by_zones(
     for row in zones:
         if key(at) < key(row["min"]):
             parts.append((at, row["min"], next(gaps)))
-        shards = _shards(member, row["tag"])
+        shards = open_shards(member, row["tag"])
         if not shards:
             raise MongoError(Code.ZONE_NOT_FOUND, f"zone {row['tag']} has no shard")
         if args.get("presplitHashedZones"):
@@ -187,7 +192,7 @@ def _by_zones(
             number = taken.get(row["tag"], 0)
             taken[row["tag"]] = number + 1
             owners = [shards[number % len(shards)]]
-        inner = _hashes(pattern, row["min"], len(owners)) if len(owners) > 1 else []
+        inner = hash_bounds(pattern, row["min"], len(owners)) if len(owners) > 1 else []
         bounds = [row["min"], *inner, row["max"]]
         parts += zip(bounds, bounds[1:], owners, strict=False)
         at = row["max"]
@@ -200,7 +205,7 @@ def _shares(member: Member, zones: list[Document], count: int) -> dict[str, int]
     """Return by shard how many chunks each range of its zones gets on it."""
     ranges: dict[str, int] = {}
     for row in zones:
-        for name in _shards(member, row["tag"]):
+        for name in open_shards(member, row["tag"]):
             ranges[name] = ranges.get(name, 0) + 1
     each = -(-count // len(ranges)) if count and ranges else _CHUNKS_PER_ZONED_SHARD
     return {name: -(-each // number) for name, number in ranges.items()}

@@ -36,6 +36,8 @@ async def move(
 
     The range lies within one chunk of a shard.
     """
+    if "provenance" in (store.find(member, store.COORDINATORS, ns) or {}):
+        raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being resharded")
     async with locked(member, ns):
         found = chunks.map_of(member, ns)
         chunk = found.at(bounds["min"])

@@ -9,22 +9,25 @@ from __future__ import annotations
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
-from psdb_configsvr import routing, store
+from psdb_configsvr import chunks, routing, store
+from psdb_configsvr.foreign import engines
+from psdb_configsvr.foreign.move import FOREIGN_MOVE
 from psdb_configsvr.participants import (
     block,
     check_not_fenced,
     check_there,
     command_on,
+    receiving_shard,
     refresh,
     shard_row,
     unblock,
 )
+from psdb_configsvr.resharding.source import Source
 from psdb_server.command import Command, Reply, Request
 from psdb_server.fields import Field
 from psdb_shardsvr.catalogue.collections import member_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase, locked
 from psdb_shardsvr.sharding.primary_only import carry_out
 
 
@@ -33,22 +36,18 @@ async def move_primary(request: Request) -> Reply:
     db = str(request.target)
     if db in ("admin", "config", "local"):
         raise MongoError(Code.INVALID_OPTIONS, f"Can't move primary for {db} database")
-    target = shard_row(member_of(request), request.args["to"])
-    if target.get("draining"):
-        raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {target['_id']} is currently draining")
-    await carry_out(request, MOVE_PRIMARY, {"_id": db, "to": target["_id"]})
+    member = member_of(request)
+    target = receiving_shard(member, request.args["to"], any_engine=True)
+    stays_here = "engine" not in target and not engines.is_foreign(
+        member, routing.database_row(member, db)["primary"]
+    )
+    kind = MOVE_PRIMARY if stays_here else FOREIGN_MOVE
+    await carry_out(request, kind, {"_id": db, "to": target["_id"]})
     return {"primary": target["_id"]}
 
 
-def _database(change: Coordinator) -> Document:
-    row = store.find(change.member, "databases", change.ns)
-    if row is None:
-        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Database {change.ns} not found")
-    return row
-
-
 async def _is_elsewhere(change: Coordinator) -> bool:
-    row = _database(change)
+    row = routing.database_row(change.member, change.ns)
     if row["primary"] == change.document["to"]:
         return False
     await store.note(change.member, "movePrimary.start", change.ns, {
@@ -59,8 +58,10 @@ async def _is_elsewhere(change: Coordinator) -> bool:
 
 async def _clone(change: Coordinator) -> None:
     """Copy the collections and commit."""
-    member, db, row = change.member, change.ns, _database(change)
+    member, db = change.member, change.ns
+    row = routing.database_row(member, db)
     old, target = row["primary"], shard_row(member, change.document["to"])
+    await _introduce(member, db, target["_id"])
     identifier = await block(change, [old])
     await command_on(member, old, {
         "_shardsvrCloneDatabase": 1, "id": identifier, "database": db, "toHost": target["host"],
@@ -69,14 +70,21 @@ async def _clone(change: Coordinator) -> None:
     await store.ready(member, "databases", routing.OUTCOMES)
     check_not_fenced(member, identifier)
     check_there(member, [target["_id"]])
-    version: Document = {
-        **row["version"], "lastMod": row["version"]["lastMod"] + 1,
-        "timestamp": member.clock.tick(),
-    }
-    change.end_phase([
-        ("databases", {**row, "primary": target["_id"], "version": version}),
-        (routing.OUTCOMES, routing.outcome_row(member, identifier, "committed", db)),
-    ])
+    change.end_phase(routing.moved_database(member, db, target["_id"], identifier))
+
+
+async def _introduce(member: Member, db: str, shard: str) -> None:
+    """Have the next primary shard know the sharded collections: it lists them, and their views."""
+    for row in store.documents(member, "collections"):
+        ns = row["_id"]
+        if not ns.startswith(f"{db}."):
+            continue
+        async with locked(member, ns):
+            if store.find(member, "collections", ns) is None:
+                continue
+            if not chunks.Map(member, row).of_shard(shard, limit=1):
+                await (await Source.look_up(member, ns)).make_part(shard)
+                await command_on(member, shard, {"_shardsvrRefresh": 1, "namespaces": [ns]})
 
 
 async def _take_back(change: Coordinator) -> None:

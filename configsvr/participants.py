@@ -6,7 +6,7 @@ server's log, and opens them. Each attempt has an id, under which a shard can fe
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+import asyncio
 
 from bson.binary import Binary
 
@@ -18,28 +18,71 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError
 
 
-def shard_row(member: Member, name: str) -> Document:
+def shard_row(member: Member, name: str, *, any_engine: bool = False) -> Document:
     """Return a shard's row by its name, host, set or a member; 70 ShardNotFound."""
     rows = store.unordered(member, "shards")
     for row in [row for row in rows if row["_id"] == name] or rows:
         if is_named(row, name):
+            if "engine" in row and not any_engine:
+                raise MongoError(
+                    Code.ILLEGAL_OPERATION,
+                    f"shard {row['_id']} is another engine: it holds whole databases, no chunks",
+                )
             return row
     raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {name} does not exist")
 
 
-def command_on(member: Member, shard: str, command: Document) -> Awaitable[Document]:
-    """Run a command on a shard by name."""
-    row = shard_row(member, shard)
-    return member.sharding.peer(row["host"]).command("admin", command)
+def receiving_shard(member: Member, name: str, *, any_engine: bool = False) -> Document:
+    """Return the row of a shard that is to get something; 70 for one that is draining."""
+    row = shard_row(member, name, any_engine=any_engine)
+    if row.get("draining"):
+        raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {row['_id']} is currently draining")
+    return row
+
+
+async def command_on(member: Member, shard: str, command: Document) -> Document:
+    """Run a command on a shard by name.
+
+    The cluster time goes along both ways: what a shard does once it hears of a change is later
+    than all that the others did before they closed their sections.
+    """
+    reply = await member.sharding.hand_over(shard_row(member, shard)["host"], command)
+    if "$clusterTime" in reply:
+        member.clock.observe(reply["$clusterTime"]["clusterTime"])
+    return reply
+
+
+async def tell_all(change: Coordinator, command: Document) -> None:
+    """Run a command on all shards of the last attempt that are still there, at the same time."""
+    member = change.member
+    replies = await asyncio.gather(*(
+        command_on(member, shard, command) for shard in change.document["blocked"]
+        if store.find(member, "shards", shard) is not None
+    ), return_exceptions=True)
+    for reply in replies:
+        if isinstance(reply, BaseException):
+            raise reply
+
+
+async def check_upgraded(change: Coordinator) -> None:
+    """Raise 59 when a shard is of a release that would open its section without a replacement."""
+    await tell_all(change, {"_shardsvrTakeSessions": 1, "sessions": []})
+
+
+async def close_sections(change: Coordinator, identifier: Binary, ns: str) -> None:
+    """Close a section on all shards of the last attempt."""
+    await tell_all(change, {"_shardsvrBlock": 1, "id": identifier, "ns": ns})
+
+
+async def open_sections(change: Coordinator, identifier: Binary, ns: str) -> None:
+    """Open a section on all shards of the last attempt; raise unless all have done so."""
+    await tell_all(change, {"_shardsvrUnblock": 1, "id": identifier, "ns": ns})
 
 
 async def block(change: Coordinator, shards: list[str]) -> Binary:
     """Begin an attempt at a change: close sections on shards; return the attempt's id."""
     identifier = await change.new_attempt(blocked=shards)
-    for shard in shards:
-        await command_on(
-            change.member, shard, {"_shardsvrBlock": 1, "id": identifier, "ns": change.ns}
-        )
+    await close_sections(change, identifier, change.ns)
     return identifier
 
 

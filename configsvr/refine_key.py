@@ -8,15 +8,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
-from psdb_configsvr import chunks, routing, store, zones
+from psdb_configsvr import chunks, routing, store, time_series, zones
+from psdb_configsvr.key_indexes import usable_index
 from psdb_configsvr.participants import block, check_not_fenced, command_on, unblock
-from psdb_configsvr.shard_collection import usable_index
 from psdb_query.describe import text_of
 from psdb_server.command import Command, Reply, Request
 from psdb_server.fields import Field
@@ -48,8 +47,9 @@ async def _is_new(change: Coordinator) -> bool:
             f"refineCollectionShardKey shard key {text_of(pattern.spec)} must extend "
             f"the current shard key {text_of(found.pattern.spec)}",
         )
+    time_series.check_key(pattern, found.row.get("timeseriesFields"))
     checked = found.row["unique"] and change.document["enforceUniquenessCheck"]
-    for shard in _owners(found):
+    for shard in found.owners:
         part = await command_on(member, shard, {"_shardsvrDescribePart": 1, "ns": ns})
         if not usable_index(ns, pattern, part, unique=checked):
             raise MongoError(
@@ -61,22 +61,14 @@ async def _is_new(change: Coordinator) -> bool:
     return True
 
 
-def _owners(found: chunks.Map) -> list[str]:
-    return sorted({chunk["shard"] for chunk in found.chunks})
-
-
 async def _commit(change: Coordinator) -> None:
     member, ns, pattern = change.member, change.ns, KeyPattern(change.document["key"])
-    identifier = await block(change, _owners(chunks.map_of(member, ns)))
+    identifier = await block(change, chunks.map_of(member, ns).owners)
     await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(member, identifier)
     found = chunks.map_of(member, ns)
     changes: store.Changes = [
-        ("collections", {
-            **found.row, "key": pattern.spec, "lastmodEpoch": member.world.random.object_id(),
-            "timestamp": member.clock.tick(),
-            "lastmod": DatetimeMS(member.world.clock.now_ms()),
-        }),
+        ("collections", {**found.row, "key": pattern.spec, **chunks.new_epoch(member)}),
         (routing.OUTCOMES, routing.outcome_row(member, identifier, "committed", ns)),
     ]
     major = found.version.time + 1  # above those that are there yet: all are unique

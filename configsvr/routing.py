@@ -73,7 +73,16 @@ async def get_ownership(request: Request) -> Reply:
         "outcome": None if found is None else found["outcome"],
         "database": store.find(member, "databases", ns.partition(".")[0]),
         "ownership": None if row is None else _ownership(chunks.Map(member, row), args),
-    }
+    } | _replacement(member, ns)
+
+
+def _replacement(member: Member, ns: str) -> Document:
+    """Tell of a committed resharding or renaming that not all shards have carried out yet."""
+    for change in store.unordered(member, store.COORDINATORS):
+        found = change.get("replacement")
+        if found is not None and ns in (found["from"], found["to"]):
+            return {"replacement": found}
+    return {}
 
 
 def _ownership(found: chunks.Map, args: Document) -> Document:
@@ -110,6 +119,27 @@ async def commit_migration(request: Request) -> Reply:
 def outcome_row(member: Member, identifier: Binary, outcome: str, ns: str = "") -> Document:
     """Make the row that decides a migration's (or a catalogue change's) outcome for ever."""
     return {"_id": identifier, "outcome": outcome, "ns": ns, "at": member.clock.tick()}
+
+
+def database_row(member: Member, db: str) -> Document:
+    """Return a database's row; 26 when there is none."""
+    row = store.find(member, "databases", db)
+    if row is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Database {db} not found")
+    return row
+
+
+def moved_database(member: Member, db: str, shard: str, attempt: Binary) -> store.Changes:
+    """Return what commits the move of a database to another primary shard."""
+    row = database_row(member, db)
+    version: Document = {
+        **row["version"], "lastMod": row["version"]["lastMod"] + 1,
+        "timestamp": member.clock.tick(),
+    }
+    return [
+        ("databases", {**row, "primary": shard, "version": version}),
+        (OUTCOMES, outcome_row(member, attempt, "committed", db)),
+    ]
 
 
 async def fence_migration(request: Request) -> Reply:

@@ -11,17 +11,23 @@ from psdb_configsvr import (
     catalogue,
     drop_collection,
     drop_database,
+    key_analysis,
     metadata_check,
     migrations,
     move_primary,
     refine_key,
     remove_shard,
+    rename_collection,
     routing,
     shard_collection,
     shard_hosts,
     store,
     zones,
 )
+from psdb_configsvr.foreign import leases
+from psdb_configsvr.foreign.move import FOREIGN_MOVE
+from psdb_configsvr.resharding import commands as resharding
+from psdb_configsvr.resharding.coordinator import RESHARD
 from psdb_server.command import CommandTable, make_table
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
@@ -33,11 +39,15 @@ CONFIG_COMMANDS: Final[CommandTable] = make_table(
     catalogue.COMMANDS,
     drop_collection.COMMANDS,
     drop_database.COMMANDS,
+    key_analysis.COMMANDS,
+    leases.COMMANDS,
     metadata_check.COMMANDS,
     migrations.COMMANDS,
     move_primary.COMMANDS,
     refine_key.COMMANDS,
     remove_shard.COMMANDS,
+    rename_collection.COMMANDS,
+    resharding.COMMANDS,
     routing.COMMANDS,
     shard_collection.COMMANDS,
     zones.COMMANDS,
@@ -46,8 +56,11 @@ CONFIG_COMMANDS: Final[CommandTable] = make_table(
 COORDINATED: Final = (
     drop_collection.DROP,
     drop_database.DROP_DATABASE,
+    FOREIGN_MOVE,
     move_primary.MOVE_PRIMARY,
     refine_key.REFINE,
+    rename_collection.RENAME,
+    RESHARD,
     shard_collection.SHARD_COLLECTION,
 )
 """The changes of the catalogue that the config server's primary drives."""
@@ -58,6 +71,7 @@ class ConfigServer(Member):
 
     Attributes:
         balancer: Moves ranges between shards.
+        seals: When the last lease ends, of each foreign database whose writes are held back.
 
     """
 
@@ -66,6 +80,7 @@ class ConfigServer(Member):
     def __init__(self, world: World, options: Document, dbpath: str) -> None:
         super().__init__(world, CONFIG_COMMANDS, options, dbpath)
         self.balancer = balancer.Balancer(self)
+        self.seals: dict[str, float] = {}
 
     async def on_step_up(self) -> None:
         """See that the catalogue has its version; go on with what was begun."""

@@ -7,15 +7,14 @@ writes to it as to an unsharded one; all shards that get chunks have made their 
 
 from __future__ import annotations
 
-from typing import Any, Final
-
-from bson.datetime_ms import DatetimeMS
+from typing import Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.namespaces import check_database_name
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
-from psdb_configsvr import catalogue, chunks, initial_chunks, routing, store, zones
+from psdb_configsvr import catalogue, chunks, initial_chunks, routing, store, time_series, zones
+from psdb_configsvr.key_indexes import check_collation, index_for, usable_index
 from psdb_configsvr.participants import (
     block,
     check_not_fenced,
@@ -25,6 +24,7 @@ from psdb_configsvr.participants import (
     shard_row,
     unblock,
 )
+from psdb_configsvr.resharding.commands import lay_out_anew
 from psdb_query.describe import text_of
 from psdb_server.command import Command, Reply, Request
 from psdb_server.fields import Field
@@ -35,6 +35,7 @@ from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError, Kind, 
 from psdb_shardsvr.sharding.primary_only import carry_out
 
 _INTERNAL: Final = ("admin", "config", "local")
+_RESHARDED_BY: Final = ("key", "numInitialChunks", "unique")
 _NO_INDEX: Final = 6373200
 
 
@@ -58,8 +59,23 @@ async def shard_collection(request: Request) -> Reply:
     _check_options(args, check_pattern(args["key"]))
     await catalogue.database(member_of(request), db, None)
     options = {field.name: args[field.name] for field in _OPTIONS if field.name in args}
-    await carry_out(request, SHARD_COLLECTION, {"_id": ns, **options})
+    row = store.find(member_of(request), "collections", ns)
+    if row is None or chunks.is_sharded(row):
+        await carry_out(request, SHARD_COLLECTION, {"_id": ns, **options})
+    else:
+        await _shard_moved(request, chunks.Map(member_of(request), row))
     return {"collectionsharded": ns}
+
+
+async def _shard_moved(request: Request, found: chunks.Map) -> None:
+    """Shard a collection that has a row already, since it was moved: that is a resharding."""
+    member, args = member_of(request), request.args
+    await _prepare(member, found.ns, KeyPattern(args["key"]), args, found.owners[0])
+    asked = {name: one for name, one in args.items() if name in _RESHARDED_BY}
+    await lay_out_anew(request, {**asked, "zones": [
+        {"zone": tag["tag"], "min": tag["min"], "max": tag["max"]}
+        for tag in zones.zones_of(member, found.ns)
+    ]})
 
 
 async def _is_new(change: Coordinator) -> bool:
@@ -78,10 +94,7 @@ async def _is_new(change: Coordinator) -> bool:
 
 
 def _check_options(args: Document, pattern: KeyPattern) -> None:
-    if args.get("timeseries"):
-        raise MongoError(
-            Code.NOT_IMPLEMENTED, "sharded time-series collections are not supported by PSDB yet"
-        )
+    time_series.check_key(pattern, args.get("timeseries"))
     if args.get("unique") and pattern.hashed is not None:
         raise MongoError(Code.INVALID_OPTIONS, "hashed shard keys cannot be declared unique.")
     if args.get("numInitialChunks") and pattern.hashed is None:
@@ -93,16 +106,11 @@ def _check_options(args: Document, pattern: KeyPattern) -> None:
         raise MongoError(
             Code.INVALID_OPTIONS, "presplitHashedZones is only supported for hashed shard keys"
         )
-    collation = args.get("collation")
-    if collation is not None and collation != {"locale": "simple"}:
-        raise MongoError(
-            Code.BAD_VALUE,
-            f"The collation for shardCollection must be {{locale: 'simple'}}, but found: "
-            f"{text_of(collation)}",
-        )
+    check_collation("shardCollection", args.get("collation"))
 
 
 def _check_same(known: Document, pattern: KeyPattern, args: Document) -> None:
+    time_series.check_same(args.get("timeseries"), known.get("timeseriesFields"))
     same = list(known["key"].items()) == list(pattern.spec.items())
     if not same or known["unique"] != bool(args.get("unique", False)):
         raise MongoError(
@@ -120,18 +128,15 @@ async def _prepare(
     part = await command_on(member, primary, {"_shardsvrDescribePart": 1, "ns": ns})
     peer = member.sharding.peer(shard_row(member, primary)["host"])
     if not part["exists"]:
-        await peer.command(db, {"create": name})
+        await peer.command(db, {"create": name, "timeseries": args.get("timeseries")})
         part = await command_on(member, primary, {"_shardsvrDescribePart": 1, "ns": ns})
         if not part["exists"]:
             raise GivenUpError  # it was dropped at once
     options = part["options"]
     if options.get("capped"):
         raise MongoError(Code.INVALID_OPTIONS, f"can't shard a capped collection: {ns}")
-    if options.get("timeseries"):
-        raise MongoError(
-            Code.NOT_IMPLEMENTED,
-            f"sharding a time-series collection is not supported by PSDB yet: {ns}",
-        )
+    time_series.check_same(args.get("timeseries"), options.get("timeseries"))
+    time_series.check_key(pattern, options.get("timeseries"))
     if "collation" in options and options["collation"].get("locale") != "simple":
         if args.get("collation") != {"locale": "simple"}:
             raise MongoError(
@@ -144,57 +149,15 @@ async def _prepare(
     checked = unique and args.get("enforceUniquenessCheck", True)
     if usable_index(ns, pattern, part, unique=checked):
         return
-    if args.get("implicitlyCreateIndex", True):
-        await _make_index(peer, db, name, pattern, part, unique=unique)
-    else:
+    if not args.get("implicitlyCreateIndex", True):
         raise MongoError(_NO_INDEX, "Must have an index compatible with the proposed shard key")
-
-
-def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) -> bool:
-    """Tell whether an index serves the key.
-
-    Raises:
-        MongoError: 72 InvalidOptions for a unique index that does not begin with the key.
-
-    """
-    found = False
-    for spec in part["indexes"]:
-        prefix = pattern.is_prefix_of(spec["key"])
-        if spec.get("unique") and spec["name"] != "_id_" and not prefix:
-            raise MongoError(
-                Code.INVALID_OPTIONS,
-                f"can't shard collection '{ns}' with unique index on "
-                f"{text_of(spec['key'])} and proposed shard key {text_of(pattern.spec)}. "
-                "Uniqueness can't be maintained unless shard key is a prefix",
-            )
-        simple = spec.get("collation", {}).get("locale", "simple") == "simple"
-        good = (
-            prefix and simple and not spec.get("sparse") and not spec.get("hidden")
-            and "partialFilterExpression" not in spec and spec["name"] not in part["multikey"]
-        )
-        if unique:
-            exact = list(spec["key"]) == list(pattern.names)
-            good = good and exact and (bool(spec.get("unique")) or spec["name"] == "_id_")
-        found = found or good
-    return found
-
-
-async def _make_index(
-    peer: Any, db: str, name: str, pattern: KeyPattern, part: Document, *, unique: bool
-) -> None:
     if part["count"]:
         raise MongoError(
             Code.INVALID_OPTIONS,
             "Please create an index that starts with the proposed shard key before sharding the "
             "collection",
         )
-    spec: Document = {
-        "key": pattern.spec, "name": "_".join(f"{n}_{v}" for n, v in pattern.spec.items()),
-    }
-    if unique:
-        spec["unique"] = True
-    if "collation" in part["options"]:
-        spec["collation"] = {"locale": "simple"}
+    spec = index_for(pattern, part, unique=unique)
     await peer.command(db, {"createIndexes": name, "indexes": [spec]})
 
 
@@ -219,11 +182,11 @@ async def _commit(change: Coordinator) -> None:
             "indexes": indexes,
         })
     row: Document = {
-        "_id": ns, "lastmodEpoch": member.world.random.object_id(),
-        "lastmod": DatetimeMS(member.world.clock.now_ms()),
-        "timestamp": member.clock.tick(), "uuid": part["uuid"], "key": pattern.spec,
+        "_id": ns, **chunks.new_epoch(member), "uuid": part["uuid"], "key": pattern.spec,
         "unique": bool(args.get("unique", False)), "noBalance": False,
     }
+    if "timeseries" in part["options"]:
+        row["timeseriesFields"] = part["options"]["timeseries"]
     await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(member, identifier)
     check_there(member, [chunk["shard"] for chunk in made])

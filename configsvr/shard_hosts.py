@@ -43,7 +43,7 @@ async def follow(member: Member) -> None:
 
 
 async def _look(member: Member) -> None:
-    changed = [row["_id"] for row in store.unordered(member, "shards") if _news(member, row)]
+    changed = [row["_id"] for row in store.shards(member) if _news(member, row)]
     if not changed:
         return
     await store.ready(member, "shards")

@@ -107,6 +107,11 @@ def documents(member: Member, name: str) -> list[Document]:
     return sorted(unordered(member, name), key=lambda document: order.key(document["_id"]))
 
 
+def shards(member: Member) -> list[Document]:
+    """Return the rows of the shards that may hold chunks: those of another engine do not."""
+    return [row for row in documents(member, "shards") if "engine" not in row]
+
+
 def unordered(member: Member, name: str) -> list[Document]:
     """Return all documents of a catalogue collection. Not to be changed."""
     collection: Collection | None = member.engine.collection("config", name)

@@ -22,6 +22,19 @@ def zones_of(member: Member, ns: str) -> list[Document]:
     return [row for row in store.unordered(member, "tags") if row["ns"] == ns]
 
 
+def tag_row(ns: str, low: Document, high: Document, zone: str) -> Document:
+    """Make a document of `config.tags`."""
+    return {"_id": {"ns": ns, "min": low}, "ns": ns, "min": low, "max": high, "tag": zone}
+
+
+def with_chunks(member: Member, ns: str) -> list[tuple[str, Any]]:
+    """Return a collection's zone ranges and chunks, as `store.write` removes them."""
+    row = store.find(member, "collections", ns)
+    found = [] if row is None else chunks.Map(member, row).chunks
+    tags = [("tags", tag["_id"]) for tag in zones_of(member, ns)]
+    return [*tags, *(("chunks", chunk["_id"]) for chunk in found)]
+
+
 class Zones:
     """The zone ranges of a collection as they are now, in order.
 
@@ -50,6 +63,8 @@ def _shard(member: Member, name: str) -> Document:
     row = store.find(member, "shards", name)
     if row is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"shard {name} does not exist")
+    if "engine" in row:
+        raise MongoError(Code.ILLEGAL_OPERATION, f"shard {name} is another engine: it has no zones")
     return row
 
 
@@ -92,10 +107,11 @@ async def update_zone_key_range(request: Request) -> Reply:
     split_namespace(ns)
     await store.ready(member, "tags", "chunks")
     collection = store.find(member, "collections", ns)
+    collection = collection if chunks.is_sharded(collection) else None
     names = collection["key"] if collection is not None else args["min"]
     pattern = KeyPattern(dict.fromkeys(names, 1) if collection is None else names)
-    low = _whole(pattern, args["min"])
-    high = _whole(pattern, args["max"])
+    low = whole(pattern, args["min"])
+    high = whole(pattern, args["max"])
     if pattern.bound_key(low) >= pattern.bound_key(high):
         raise MongoError(
             Code.FAILED_TO_PARSE,
@@ -117,14 +133,11 @@ async def update_zone_key_range(request: Request) -> Reply:
     if not any(zone in row.get("tags", []) for row in store.unordered(member, "shards")):
         raise MongoError(Code.ZONE_NOT_FOUND, f"zone {zone} does not exist")
     _check_overlap(member, ns, pattern, low, high, zone)
-    row: Document = {
-        "_id": {"ns": ns, "min": low}, "ns": ns, "min": low, "max": high, "tag": zone,
-    }
-    store.write(member, [("tags", row)])
+    store.write(member, [("tags", tag_row(ns, low, high, zone))])
     return {}
 
 
-def _whole(pattern: KeyPattern, bound: Document) -> Document:
+def whole(pattern: KeyPattern, bound: Document) -> Document:
     """Complete a bound on a prefix of the key with MinKey."""
     given = tuple(bound)
     if given != pattern.names[: len(given)]:

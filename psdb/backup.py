@@ -92,7 +92,15 @@ def _from_server(target: Path, uri: str) -> list[str]:
             with Progress("psdb backup", _bytes_of(begun)) as progress:
                 _copy_member(admin.command, target / SINGLE, {}, begun[SINGLE], progress)
             return [SINGLE]
-        names = ["config", *(row["_id"] for row in admin.command("listShards")["shards"])]
+        names = ["config"]
+        for row in admin.command("listShards")["shards"]:
+            if "engine" in row:
+                sys.stderr.write(
+                    f"psdb backup: shard {row['_id']} is left out: back it up with the tools of "
+                    f"{row['engine']['name']}\n"
+                )
+            elif row["_id"] not in names:
+                names.append(row["_id"])
         admin.command("fsync", lock=True)
         try:
             begun = {

@@ -125,6 +125,28 @@ class KeyPattern:
             )
         return b"".join([order.key(bound[name]) for name in self.names])
 
+    def place(self, values: Document) -> Document:
+        """Return the place among the chunks of what `values` has given."""
+        if self.hashed is None:
+            return values
+        return {**values, self.hashed: Int64(hash64(values[self.hashed]))}
+
+    def even_cuts(self, sample: list[Document], count: int) -> list[Document]:
+        """Return bounds that cut places into `count` like parts; fewer where too few differ."""
+        keyed = sorted(((self.bound_key(one), one) for one in sample), key=lambda pair: pair[0])
+        firsts = [at for at in range(len(keyed)) if not at or keyed[at][0] != keyed[at - 1][0]]
+        cuts: list[Document] = []
+        for number, at in enumerate(firsts):
+            missing = count - 1 - len(cuts)
+            is_due = at * count >= (len(cuts) + 1) * len(keyed)
+            if missing and (is_due or len(firsts) - number <= missing):
+                cuts.append(keyed[at][1])
+        return cuts
+
+    def ranges(self, rows: Iterable[Document]) -> Ranges:
+        """Return the keys between the `min` and the `max` of each row."""
+        return Ranges((self.bound_key(row["min"]), self.bound_key(row["max"])) for row in rows)
+
     def is_prefix_of(self, pattern: Document) -> bool:
         """Tell whether an index on `pattern` begins with this key."""
         if len(pattern) < len(self.names):

@@ -70,6 +70,11 @@ UNSHARDED: Final = ShardVersion(NO_EPOCH, NO_TIME, 0, 0)
 """The one version of what is not sharded."""
 
 
+def lineage(row: Document) -> Any:
+    """Return what stays the same in a collection's row over all its reshardings."""
+    return row.get("firstUUID", row["uuid"])
+
+
 class Routed:
     """What a router's request relies on.
 

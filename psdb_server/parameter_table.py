@@ -91,6 +91,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "readHedgingMode": Parameter("on", "hedging", idle=_ONE_COPY),
     "redactEncryptedFields": Parameter(True, "bool", idle=_SAFE_LOG),
     "requireApiVersion": Parameter(False, "bool", at_startup=False, at_runtime=False),
+    "reshardingMinimumOperationDurationMillis": Parameter(0, "int", least=0),
     "scramIterationCount": Parameter(10_000, "int", least=5000),
     "scramSHA256IterationCount": Parameter(15_000, "int", least=5000),
     "slowMS": Parameter(100, "int", at_startup=False, at_runtime=False, least=0),

@@ -171,7 +171,7 @@ class Changes:
             await self._log(changes, collections, by=by)
 
     async def rename(
-        self, c: Collection, ns: str, to_db: str, to_name: str, drop_target: bool
+        self, c: Collection, ns: str, to_db: str, to_name: str, drop_target: bool, by: str = ""
     ) -> None:
         """Rename a collection; 48 when the target exists and may not be dropped.
 
@@ -196,7 +196,7 @@ class Changes:
             if target is not None:
                 changes.insert(0, (target, _drop(target)))
                 busy.append(target)
-            await self._log(changes, busy)
+            await self._log(changes, busy, by=by)
 
     async def set_options(
         self, c: Collection, ns: str, old: Document, options: Document, asked: Document

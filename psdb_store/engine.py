@@ -209,10 +209,10 @@ class Engine:
         return self._changes.drop_database(db, known, by)
 
     def rename_collection(
-        self, c: Collection, to_db: str, to_name: str, drop_target: bool = False
+        self, c: Collection, to_db: str, to_name: str, drop_target: bool = False, by: str = ""
     ) -> Change:
         """Rename a collection; 48 when the target exists and `drop_target` is not set."""
-        return self._changes.rename(c, c.ns, to_db, to_name, drop_target)
+        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by)
 
     def set_options(
         self, c: Collection, options: Document, asked: Document | None = None

@@ -67,7 +67,7 @@ def as_client(hello: Document) -> Greeting:
     """
 
     def greet() -> Exchange:
-        return _answer((yield _message(1, hello)))
+        return answer_of((yield message_of(1, hello)))
 
     return greet
 
@@ -82,10 +82,10 @@ def as_server(world: World) -> Greeting:
         }
         if keys_of(world):
             hello["clusterKey"] = True
-        answer = _answer((yield _message(1, hello)))
+        answer = answer_of((yield message_of(1, hello)))
         if world.tls is not None and world.tls.shows_membership:
             login = {"authenticate": 1, "mechanism": "MONGODB-X509"}
-            _answer((yield _message(2, login, "$external")))
+            answer_of((yield message_of(2, login, "$external")))
             return answer
         challenge = answer.get("clusterNonce")
         if challenge is None and (world.takes_keyless or not keys_of(world)):
@@ -93,7 +93,7 @@ def as_server(world: World) -> Greeting:
         # Also sent when this side cannot pass: the other side's log says who was refused.
         nonces = nonce + (challenge or b"")
         proofs = [Binary(_proof(key, _CLIENT, nonces)) for key in keys_of(world)]
-        reply = _answer((yield _message(2, {"_psdbLogin": 1, "proofs": proofs})))
+        reply = answer_of((yield message_of(2, {"_psdbLogin": 1, "proofs": proofs})))
         if not _known(keys_of(world), _SERVER, nonces, [reply.get("proof")]):
             raise MongoError(
                 Code.AUTHENTICATION_FAILED, "the server does not know the cluster's key"
@@ -130,9 +130,11 @@ def _proof(key: bytes, side: bytes, nonces: bytes) -> bytes:
     return hmac.digest(key, side + nonces, "sha256")
 
 
-def _message(number: int, command: Document, db: str = "admin") -> bytes:
+def message_of(number: int, command: Document, db: str = "admin") -> bytes:
+    """Return a command of a greeting as a whole message."""
     return build_op_msg(number, 0, encode({**command, "$db": db}))
 
 
-def _answer(reply: bytes) -> Document:
+def answer_of(reply: bytes) -> Document:
+    """Return what a reply says; raise the error of one that is not ok."""
     return raise_for(decode(parse(reply).body))

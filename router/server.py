@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
+from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
@@ -24,6 +25,7 @@ from psdb_router.catalogue.chunk_map import ChunkMap
 from psdb_router.catalogue.routing_table import RoutingTable
 from psdb_router.commands.direct import direct_routes, hand_over, may, shard_here
 from psdb_router.commands.table import ROUTER_COMMANDS
+from psdb_router.query_sampler import QuerySampler
 from psdb_router.reads.cursor_owners import CursorOwners
 from psdb_router.servers.shards import Shard
 from psdb_router.transactions.road import as_part, is_statement
@@ -74,7 +76,10 @@ class Router(Node):
         self, world: World, options: Document, config: Shard, connect: Callable[[str], Shard]
     ) -> None:
         super().__init__(world, ROUTER_COMMANDS, options)
-        self.routing = RoutingTable(config, connect)
+        self.routing = RoutingTable(config, connect, self._foreign_database)
+        self.sent_once: dict[bytes, int] = {}
+        """The number of each session's last write to an engine without retryable writes."""
+        self.sampler = QuerySampler(self)
         self.owners = CursorOwners(world.clock)
         self.accounts: RoutedAccounts = RoutedAccounts(self)
         self.operations.wait_elsewhere = True
@@ -91,7 +96,7 @@ class Router(Node):
     ) -> bytes | Stream | None:
         """Hand a command to the shard of this process that has its collection, or take the road."""
         route = self._direct.get(next(iter(body), ""))
-        if route is not None:
+        if route is not None and not self.sampler.analyzers:
             target = shard_here(self, route, connection, message, body)
             if target is not None and (not self.asks_users or may(self, connection, body)):
                 reply = await hand_over(self, route, target, connection, message, body)
@@ -138,25 +143,34 @@ class Router(Node):
     async def _report(self) -> None:
         """Say in `config.mongos` that this router lives, every ten seconds."""
         log = self.log.bind(component="SHARDING")
-        created = DatetimeMS(self.started_ms)
         # A free port is known once it listens, a moment later.
         while self.host.endswith(":0"):  # noqa: ASYNC110
             await asyncio.sleep(NAME_SECONDS)
         while True:
             self.owners.expire(self.sessions.last_use)
-            uptime = int(self.world.clock.monotonic() - self.started)
             try:
-                await self.routing.config.command("admin", {
-                    "_configsvrReportRouter": 1,
-                    "id": self.host,
-                    "created": created,
-                    "mongoVersion": limits.MONGODB_VERSION,
-                    "ping": DatetimeMS(self.world.clock.now_ms()),
-                    "up": Int64(uptime),
-                })
+                await self.report()
             except MongoError as error:
                 log.warning(22873, "Cannot report to the config server", error=str(error))
             await asyncio.sleep(PING_SECONDS)
+
+    async def report(self) -> None:
+        """Ping the config servers; they answer with the collections whose queries are sampled."""
+        await self.sampler.save()
+        reply = await self.routing.config.command("admin", {
+            "_configsvrReportRouter": 1,
+            "id": self.host,
+            "created": DatetimeMS(self.started_ms),
+            "mongoVersion": limits.MONGODB_VERSION,
+            "ping": DatetimeMS(self.world.clock.now_ms()),
+            "up": Int64(self.world.clock.monotonic() - self.started),
+        })
+        self.sampler.analyzers = {row["_id"]: row for row in reply.get("analyzers", ())}
+
+    def _foreign_database(self, row: Document, engine: Document, way: Shard) -> Shard:
+        from psdb_router.foreign.database import ForeignDatabase
+
+        return ForeignDatabase(self, row, engine, way)
 
     def check_database(self, name: str) -> None:
         """Refuse `local` as well: every member has its own."""
@@ -214,6 +228,17 @@ class Router(Node):
         return await self.forward(
             request, channel, found.routed(shard), opens_cursor=opens_cursor
         )
+
+    async def rename_everywhere(self, ns: str, fields: Document) -> None:
+        """Have the config servers rename a collection, by the fields of `renameCollection`."""
+        try:
+            await self.routing.config.command("admin", {
+                "_configsvrRenameCollection": ns, **fields,
+                "id": Binary(self.world.random.uuid(), 4),
+            })
+        finally:
+            self.routing.forget_dropped(ns)
+            self.routing.forget_dropped(fields["to"])
 
     def session_of(self, cursor_id: int) -> SessionId | None:
         """Return the session that a cursor is of, here or on a shard."""

@@ -185,6 +185,11 @@ def streams(first: int, count: int) -> Outcome:
     return replayed("sim.stream_replay", first, count)
 
 
+def reshardings(first: int, count: int) -> Outcome:
+    """Run seeds in which collections are resharded and moved."""
+    return replayed("sim.resharding", first, count)
+
+
 def balanced(first: int, count: int) -> Outcome:
     """Balance clusters of processes from one shard to three under writers and kills."""
     return pytest(
@@ -231,6 +236,7 @@ PARTS: dict[str, Part] = {
     "query-language": Part("statements", 200_000, 25_000, statements),
     "query-laws": Part("examples", 150_000, 150_000, query_laws),
     "replica-sets": Part("seeds", 2000, 10, replica_sets),
+    "reshardings": Part("seeds", 500, 10, reshardings),
     "sharded": Part("seeds", 500, 10, sharded),
     "sharded-spec": Part("runs", 1, 1, sharded_spec),
     "sharded-transactions": Part("seeds", 1000, 10, sharded_transactions),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import UNSHARDED, Routed
@@ -37,22 +37,32 @@ class Target:
     """Where the commands on a collection that is not sharded go.
 
     Attributes:
-        shard: The primary shard's name.
+        shard: The name of its shard: the database's primary one, unless it was moved.
         channel: The way there.
         routed: What requests rely on; None where nothing is checked.
         exists: The database is there.
+        is_foreign: The shard is another engine.
+        moved: The one chunk of a collection that was moved as a whole, None for others.
 
     """
 
-    __slots__ = ("channel", "exists", "routed", "shard")
+    __slots__ = ("channel", "exists", "is_foreign", "moved", "routed", "shard")
 
     def __init__(
-        self, shard: str, channel: Shard, routed: Routed | None, *, exists: bool = True
+        self, shard: str, channel: Shard, routed: Routed | None, *, exists: bool = True,
+        moved: ChunkMap | None = None,
     ) -> None:
+        self.is_foreign = False
+        self.moved = moved
         self.shard = shard
         self.channel = channel
         self.routed = routed
         self.exists = exists
+
+
+def at_home(found: Target | ChunkMap) -> TypeGuard[Target]:
+    """Tell whether a collection is the business of its database's primary shard alone."""
+    return isinstance(found, Target) and found.moved is None
 
 
 class RoutingTable:
@@ -61,10 +71,24 @@ class RoutingTable:
     Args:
         config: The way to the config server.
         connect: Makes a channel of a shard's `host`.
+        foreign: Makes the channel of a database on another engine: of its row, that engine, and
+            the way there.
+
+    Attributes:
+        engines: The shards that are another engine, by name: what it is, and the way there.
+        away: The databases on those, with their shards.
+        returned: Those that were there, with the token from which on this cluster has their events.
 
     """
 
-    def __init__(self, config: Shard, connect: Callable[[str], Shard]) -> None:
+    def __init__(
+        self, config: Shard, connect: Callable[[str], Shard],
+        foreign: Callable[[Document, Document, Shard], Shard],
+    ) -> None:
+        self._foreign = foreign
+        self.engines: dict[str, tuple[Document, Shard]] = {}
+        self.away: dict[str, str] = {}
+        self.returned: dict[str, str] = {}
         self.config = config
         self._ways = Connectors(connect)
         self._config_target = Target("config", config, None)
@@ -87,6 +111,7 @@ class RoutingTable:
         """Read the shards from the config server."""
         self._shards = {
             row["_id"]: (row["host"], self._ways.to(row["host"])) for row in await self.shard_rows()
+            if "engine" not in row
         }
 
     async def shard_rows(self) -> list[Document]:
@@ -101,10 +126,16 @@ class RoutingTable:
             reply = await self.config.command("admin", {**command, **_ANY_MEMBER})
         rows: list[Document] = reply["shards"]
         self.events_lost_up_to = reply.get("lostUpTo", "")
+        foreign: Document = reply.get("foreign", {})
+        self.away, self.returned = foreign.get("away", {}), foreign.get("returned", {})
+        self.engines = {
+            row["_id"]: (row["engine"], self._ways.to(foreign["hosts"][row["_id"]]))
+            for row in rows if "engine" in row
+        }
         return rows
 
     async def shards(self) -> list[tuple[str, Shard]]:
-        """Return all shards as (name, channel), in order of name.
+        """Return PSDB's own shards as (name, channel), in order of name.
 
         While the config servers have no primary, those that were known before will do.
         """
@@ -124,6 +155,8 @@ class RoutingTable:
         """Return the way to a shard by name."""
         if name not in self._shards:
             await self.refresh_shards()
+        if name in self.engines:
+            return self.engines[name][1]
         if name not in self._shards:
             raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {name} not found")
         return self._shards[name][1]
@@ -178,6 +211,11 @@ class RoutingTable:
             found = old.updated(row, reply["chunks"])
         for shard in found.owners:
             await self.shard(shard)
+        if row.get("unsplittable"):
+            (shard,) = found.owners
+            target = Target(shard, await self.shard(shard), found.routed(shard), moved=found)
+            self._known[ns] = target
+            return target
         if len(self._stale) > _STALE_MAX:
             self._stale.clear()
         self._stale[ns] = self._known[ns] = found
@@ -225,7 +263,14 @@ class RoutingTable:
     async def _to_primary(self, row: Document) -> Target:
         """Remember a database's primary shard."""
         channel = await self.shard(row["primary"])
+        known = self._databases.get(row["_id"])
+        if known is not None and known.routed and known.routed.database == row["version"]:
+            if known.is_foreign:
+                return known  # with its lease
         target = Target(row["primary"], channel, Routed(UNSHARDED, row["version"]))
+        if row["primary"] in self.engines:
+            target.channel = self._foreign(row, *self.engines[row["primary"]])
+            target.is_foreign = True
         if len(self._databases) > _KNOWN_MAX:
             self._databases.clear()
         self._databases[row["_id"]] = target

@@ -38,6 +38,7 @@ class MergedEvents:
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
         """Give events above the token `start`; `open` brings the shards' streams."""
         self._ports = ports
+        self._returned = ports.router.routing.returned
         self._pipeline = pipeline
         self._env = env
         self._given = start
@@ -124,6 +125,7 @@ class MergedEvents:
         names = [name for name, _ in await self._router.routing.shards()]
         if names != self._names:
             raise shards_changed()
+        check_here(self._router, self._ports.passthrough.body["$db"], self._returned)
 
     async def _shown(self, raws: list[bytes]) -> list[bytes]:
         """Return events with the documents that the client asks for, through its stages."""
@@ -195,3 +197,15 @@ def shards_changed() -> MongoError:
     return MongoError(
         Code.RETRY_CHANGE_STREAM, "The shards of the cluster have changed: resume the change stream"
     )
+
+
+def check_here(router: Router, db: str, returned: dict[str, str]) -> None:
+    """Raise 280 for a stream of a database that is on another engine, or was since `returned`."""
+    routing = router.routing
+    since = [name for name, at in routing.returned.items() if returned.get(name) != at]
+    for name in (*routing.away, *since):
+        if db in (name, "admin"):
+            raise MongoError(
+                Code.CHANGE_STREAM_FATAL_ERROR,
+                f"database {name} has moved to another engine, whose changes this stream lacks",
+            )

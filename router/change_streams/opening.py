@@ -12,7 +12,7 @@ from psdb_base.errors import Code, MongoError, without_frames
 from psdb_base.values import Document
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.change_stream import NAME, refuse_level
-from psdb_router.change_streams.merged import MergedEvents, shards_changed
+from psdb_router.change_streams.merged import MergedEvents, check_here, shards_changed
 from psdb_router.change_streams.shard_stream import ShardStream
 from psdb_router.reads import queries
 from psdb_router.reads.aggregation import RouterPorts
@@ -37,10 +37,14 @@ async def open_stream(request: Request) -> Any:
     """Open a change stream: on the cluster's one shard, or merged here from those of all."""
     router, body = router_of(request), request.body
     shards = await router.routing.shards()
+    if request.db in router.routing.away:
+        router.routing.forget(request.db)
+        return NotImplemented  # its engine has change streams, or says that it has none
+    check_here(router, request.db, router.routing.returned)
     _check_history(router, body)
     if len(shards) == 1:
         reply = await router.forward(request, shards[0][1], None, opens_cursor=True)
-        router.owners.follow_shards(reply)
+        router.owners.follow_shards(reply, router.routing.returned)
         return reply
     refuse_level(body.get("readConcern", {}).get("level"))
     if "cursor" not in body:
@@ -67,7 +71,8 @@ async def open_stream(request: Request) -> Any:
 
 def _check_history(router: Router, body: Document) -> None:
     """Raise 286 for a stream from a time at which a shard had events that has left since."""
-    lost = router.routing.events_lost_up_to
+    returned = [at for db, at in router.routing.returned.items() if body["$db"] in (db, "admin")]
+    lost = max([router.routing.events_lost_up_to, *returned])
     spec = body["pipeline"][0][NAME]
     if not lost or type(spec) is not dict:
         return
@@ -187,6 +192,10 @@ async def get_more(request: Request) -> RawReply:
 
 async def check_lone(router: Router, cursor_id: int, body: Document) -> None:
     """End a stream that passes through from a shard which is no longer the only one."""
-    if len(await router.routing.shards()) > 1:
+    try:
+        if len(await router.routing.shards()) > 1:
+            raise with_stream_label(shards_changed())
+        check_here(router, body["$db"], router.owners.returned_before(cursor_id))
+    except MongoError:
         await router.close_cursor(cursor_id, body)
-        raise with_stream_label(shards_changed())
+        raise

@@ -15,7 +15,7 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_router.catalogue.chunk_map import ChunkMap
-from psdb_router.catalogue.routing_table import CONFIG_DATABASES, STALE_CODES, Target
+from psdb_router.catalogue.routing_table import CONFIG_DATABASES, STALE_CODES, Target, at_home
 from psdb_router.reads import queries
 from psdb_router.servers.passthrough import Passthrough
 from psdb_router.servers.requests import router_of, without_times
@@ -102,7 +102,7 @@ async def create_indexes(request: Request, found: ChunkMap) -> Any:
     for spec in request.body.get("indexes", ()):
         if type(spec) is dict and spec.get("unique") and type(spec.get("key")) is dict:
             prefix = list(spec["key"])[: len(found.pattern.names)]
-            if prefix != list(found.pattern.names):
+            if prefix != list(found.pattern.names) and not found.row.get("unsplittable"):
                 raise MongoError(
                     Code.CANNOT_CREATE_INDEX,
                     f"cannot create unique index over {text_of(spec['key'])} with shard key "
@@ -143,6 +143,8 @@ async def _take_back(request: Request, found: ChunkMap, shards: list[str]) -> No
 
 async def drop_indexes(request: Request, found: ChunkMap) -> Any:
     """Drop indexes on all shards, but the last one that serves the shard key."""
+    if found.row.get("unsplittable"):
+        return await on_all(request, found)
     specs = await _listed(request, found)
     target = request.body.get("index")
     command: Document | None = None
@@ -229,21 +231,16 @@ async def rename_collection(request: Request) -> Any:
             Code.ILLEGAL_OPERATION, "Can't rename a collection in the admin database"
         )
     found = await router.routing.find(source_db, source_name)
-    if isinstance(found, ChunkMap):
-        raise MongoError(
-            Code.NOT_IMPLEMENTED, "renaming a sharded collection is not supported by PSDB yet"
-        )
+    if not at_home(found) or not at_home(await router.routing.find(target_db, target_name)):
+        fields = Passthrough.of(request).own_fields(request.command.name)
+        await router.rename_everywhere(source, fields)
+        return {}
     if target_db != source_db and found.exists:
         await router.routing.config.command("admin", {
             "_configsvrGetDatabase": 1, "database": target_db, "create": True,
             "primaryShard": found.shard,
         })
-    there = await router.routing.find(target_db, target_name)
-    if isinstance(there, ChunkMap):
-        raise MongoError(
-            Code.NOT_IMPLEMENTED,
-            "renaming a collection to a sharded one is not supported by PSDB yet",
-        )
+    there = await router.routing.primary_target(target_db, create=False)
     if there.channel is not found.channel:
         raise MongoError(
             Code.COMMAND_FAILED, "Source and destination collections must be on same shard"
@@ -331,6 +328,9 @@ async def db_stats(request: Request) -> Any:
         targets = {"config": router.routing.config}
     else:
         targets = dict(await router.routing.shards())
+        if db in router.routing.away:
+            home = await router.routing.primary_target(db, create=False)
+            targets = {home.shard: home.channel}
     command = passthrough.own_fields() | passthrough.reading()
     replies = await asyncio.gather(*(
         passthrough.run(channel, db, command) for channel in targets.values()
@@ -396,7 +396,7 @@ async def explain(request: Request) -> Any:
         hosts = {shard: router.routing.host_of(shard) for shard in shards}
         return merged(parts, hosts, router.host, inner)
     assert not isinstance(found, ChunkMap)
-    if type(inner) is dict and next(iter(inner), None) == "aggregate":
+    if found.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
         return await router.forward(request, found.channel, found.routed)
     return await _retold(
         request, found,

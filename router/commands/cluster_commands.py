@@ -41,12 +41,16 @@ async def list_databases(request: Request) -> Reply:
     env = make_env(DatetimeMS(router.world.clock.now_ms()))
     rows: dict[str, Document] = {}
     command: Document = {"listDatabases": 1}
-    parts = await router.on_all_shards("admin", command)
+    parts = dict(await router.on_all_shards("admin", command))
     preferred: Document = {**command, "$readPreference": {"mode": "primaryPreferred"}}
-    parts.append(("config", await router.routing.config.command("admin", preferred)))
-    for shard, reply in parts:
+    parts["config"] = await router.routing.config.command("admin", preferred)
+    for shard in list(router.routing.engines):
+        listed = await (await router.routing.shard(shard)).command("admin", command)
+        ours = [row for row in listed["databases"] if router.routing.away.get(row["name"]) == shard]
+        parts[shard] = {"databases": ours}
+    for shard, reply in parts.items():
         for row in reply["databases"]:
-            if (row["name"] in ("admin", "config")) != (shard == "config"):
+            if row["name"] in ("admin", "config") and shard != "config":
                 continue
             if row["name"] == "local":
                 continue
@@ -141,6 +145,8 @@ async def _operations(router: Router, options: Document) -> list[Document]:
             if "client" in row:
                 shown["client_s"] = shown.pop("client")
             rows.append(shown)
+    if any(row.get("shard") == "config" for row in rows):  # they are a shard too
+        return rows
     return rows + await _coordinators(router)
 
 
@@ -196,6 +202,9 @@ async def aggregate_on_shards(request: Request) -> Reply:
     elif name == "$querySettings":
         command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}
         rows = (await router.routing.config.command("admin", command))["cursor"]["firstBatch"]
+    elif name == "$listSampledQueries":
+        ns = pipeline[0][name].get("namespace")
+        rows = await router.sampler.saved({} if ns is None else {"ns": ns})
     elif name == "$currentOp":
         rows = await _operations(router, pipeline[0][name])
     else:  # $listLocalSessions

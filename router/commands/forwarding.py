@@ -45,6 +45,8 @@ async def forward(request: Request) -> Any:
     if route.written:
         count = statements_of(route.name, request.message, request.body)
         router.operations.counters.statements[route.name] += count
+    if router.sampler.analyzers:
+        router.sampler.look_at(request)
     reply = await _answer(request, route)
     if type(reply) is bytes:
         router.keep_up(reply)
@@ -159,6 +161,8 @@ async def _by_target(request: Request, route: Route, name: str) -> Any:
     target = router.routing.known(request.db, name)
     if target is None:
         target = await router.routing.find(request.db, name, create=route.creates)
+    if route.defines and isinstance(target, Target):
+        target = target.moved or target
     if isinstance(target, ChunkMap):
         if route.sharded is not None:
             if "defaultCollation" in target.row and "collation" not in request.body:

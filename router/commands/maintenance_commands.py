@@ -32,7 +32,7 @@ async def fsync(request: Request) -> Reply:
 
 async def _everybody(request: Request) -> list[tuple[str, Shard]]:
     routing = router_of(request).routing
-    return [(CONFIG, routing.config), *await routing.shards()]
+    return list(({CONFIG: routing.config} | dict(await routing.shards())).items())
 
 
 async def _lock(request: Request) -> Reply:

@@ -18,7 +18,7 @@ from psdb_base.values import Document
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.touched import foreign_names
 from psdb_router.catalogue.chunk_map import ChunkMap
-from psdb_router.catalogue.routing_table import Target
+from psdb_router.catalogue.routing_table import Target, at_home
 from psdb_router.commands import catalogue_routes
 from psdb_router.commands.forwarding import forward
 from psdb_router.reads import queries
@@ -51,6 +51,7 @@ class Route(Command):
         creates: The database is created when it does not exist.
         opens_cursor: The reply may open a cursor that the router must remember.
         whole: It is about a database or the server, not about a collection.
+        defines: It changes options or indexes, which the primary shard has of moved ones too.
         drops: Afterwards there is nothing to be known of its collection.
         written: It is an insert, update or delete: some statements may have to be sent again.
         straight: Where its collection is known to be unsharded, it just goes there.
@@ -64,6 +65,7 @@ class Route(Command):
     creates: bool = False
     opens_cursor: bool = False
     whole: bool = False
+    defines: bool = False
     drops: bool = False
     written: bool = field(init=False, default=False)
     straight: bool = field(init=False, default=False)
@@ -73,7 +75,8 @@ class Route(Command):
         Command.__post_init__(self)
         written = self.name in ARRAYS
         object.__setattr__(self, "written", written)
-        object.__setattr__(self, "straight", written or (self.by is None and not self.whole))
+        plain = self.by is None and not self.whole and not self.defines
+        object.__setattr__(self, "straight", written or plain)
 
 
 def _is_plain(body: Document) -> bool:
@@ -115,6 +118,10 @@ async def get_more(request: Request) -> Any:
                 raise with_stream_label(error) from error
             raise
     reply = await router.forward(request, owner)
+    if router.owners.follows_shards(cursor_id):
+        from psdb_router.change_streams import opening
+
+        await opening.check_lone(router, cursor_id, body)
     if reply is not None:
         cursor = replies.read_cursor(reply[BODY_AT:])
         if cursor is None or not cursor[0]:
@@ -123,10 +130,6 @@ async def get_more(request: Request) -> Any:
                 router.owners.forget(cursor_id)
         else:
             router.owners.remember(cursor_id, owner, request.generic.lsid)
-            if router.owners.follows_shards(cursor_id):
-                from psdb_router.change_streams import opening
-
-                await opening.check_lone(router, cursor_id, body)
     return reply
 
 
@@ -193,7 +196,7 @@ async def aggregate(request: Request) -> Any:
 
     name = body["aggregate"]
     found = await router.routing.find(db, name if type(name) is str else "")
-    if isinstance(found, Target) and await aggregation.needs_router(router, db, pipeline):
+    if isinstance(found, Target) and await aggregation.needs_router(router, db, pipeline, found):
         return await aggregation.aggregate(request, found)
     return NotImplemented
 
@@ -209,7 +212,7 @@ async def map_reduce(request: Request) -> Any:
     named = type(target) is str and target not in ("admin", "config", "local")
     if not isinstance(found, ChunkMap) and named:
         there = await router.routing.find(target, into if type(into) is str else "", create=True)
-        spread = isinstance(there, ChunkMap) or there.channel is not found.channel
+        spread = not at_home(there) or there.channel is not found.channel
     if not spread:
         return NotImplemented
     from psdb_router.reads import map_reduce as gathered
@@ -227,7 +230,7 @@ async def aggregate_sharded(request: Request, found: ChunkMap) -> Any:
 
 
 _SHARD_LOCAL: Final = frozenset(
-    {"$currentOp", "$listLocalSessions", "$shardedDataDistribution"}
+    {"$currentOp", "$listLocalSessions", "$listSampledQueries", "$shardedDataDistribution"}
 )
 
 
@@ -244,14 +247,14 @@ COMMANDS: Final = (
     ),
     Route(
         "collMod", sharded=catalogue_routes.on_all, write_concern=True, api_v1=True,
-        help="Change options of a collection.",
+        defines=True, help="Change options of a collection.",
     ),
     Route(
         "collStats", by=catalogue_routes.coll_stats, sharded=catalogue_routes.coll_stats_sharded,
         help="Sizes of a collection.",
     ),
     Route(
-        "convertToCapped",
+        "convertToCapped", defines=True,
         sharded=catalogue_routes.refuse, write_concern=True, help="Make a collection capped.",
     ),
     Route(
@@ -266,7 +269,7 @@ COMMANDS: Final = (
     Route(
         "createIndexes",
         sharded=catalogue_routes.create_indexes, creates=True, write_concern=True, api_v1=True,
-        help="Create indexes.",
+        defines=True, help="Create indexes.",
     ),
     Route(
         "dataSize",
@@ -279,7 +282,7 @@ COMMANDS: Final = (
     ),
     Route(
         "deleteIndexes", sharded=catalogue_routes.drop_indexes, write_concern=True,
-        help="The old name of dropIndexes.",
+        defines=True, help="The old name of dropIndexes.",
     ),
     Route(
         "distinct", sharded=queries.distinct, read_concern=True,
@@ -287,7 +290,7 @@ COMMANDS: Final = (
     ),
     Route(
         "drop",
-        by=catalogue_routes.drop, sharded=catalogue_routes.drop_sharded, drops=True,
+        by=catalogue_routes.drop, sharded=catalogue_routes.drop_sharded, drops=True, defines=True,
         write_concern=True, api_v1=True, help="Drop a collection.",
     ),
     Route(
@@ -297,7 +300,7 @@ COMMANDS: Final = (
     ),
     Route(
         "dropIndexes", sharded=catalogue_routes.drop_indexes, write_concern=True, api_v1=True,
-        help="Drop indexes.",
+        defines=True, help="Drop indexes.",
     ),
     Route(
         "explain", by=catalogue_routes.explain, whole=True, api_v1=True,

@@ -18,19 +18,22 @@ from psdb_router.servers.shards import CONFIG_IN_PROCESS
 from psdb_server.command import Command, Reply, Request
 from psdb_server.cursors import BatchSource, batch_size_of
 from psdb_server.fields import Field
-from psdb_server.namespaces import split_namespace
+from psdb_server.namespaces import BUCKETS, split_namespace
 
 if TYPE_CHECKING:
     from psdb_router.server import Router
 
 
-async def on_config(request: Request) -> Reply:
+async def on_config(request: Request) -> Document:
     """Have the config server carry a command out, then forget what it may have changed."""
     router = router_of(request)
     passthrough = Passthrough.of(request)
     command = passthrough.own_fields() | passthrough.internal("writeConcern")
     config = config_address(router)
-    if request.command.name == "addShard" and config is not None:
+    if f".{BUCKETS}" in str(request.target):
+        command = await _without_buckets(router, command)
+    adds = request.command.name in ("addShard", "transitionFromDedicatedConfigServer")
+    if adds and config is not None:
         command["configdb"] = config
     try:
         reply = await request.op.wait(router.routing.config.command("admin", command))
@@ -40,11 +43,33 @@ async def on_config(request: Request) -> Reply:
             router.routing.forget_collection(target)
             router.routing.forget(target)
     await router.routing.refresh_shards()
-    if request.command.name == "addShard":
+    if request.command.name == "addShard" and reply["shardAdded"] not in router.routing.engines:
         from psdb_router.commands.settings_commands import tell_newcomer
 
         await tell_newcomer(router, await router.routing.shard(reply["shardAdded"]))
     return without_times(reply)
+
+
+async def _without_buckets(router: Router, command: Document) -> Document:
+    """Return a command on the chunks of MongoDB's buckets as one on those of the measurements."""
+    verb = next(iter(command))
+    ns = command[verb].replace(f".{BUCKETS}", ".", 1)
+    found = await router.routing.find(*split_namespace(ns))
+    if not isinstance(found, ChunkMap) or "timeseriesFields" not in found.row:
+        return command
+
+    def field(path: str) -> str:
+        if path.partition(".")[0] == "meta":
+            return f"{found.row['timeseriesFields'].get('metaField')}{path.removeprefix('meta')}"
+        return path.removeprefix("control.min.")
+
+    def bound(value: Any) -> Any:
+        if type(value) is list:
+            return [bound(one) for one in value]
+        return {field(path): one for path, one in value.items()} if type(value) is dict else value
+
+    named = [name for name in ("bounds", "find", "max", "middle", "min") if name in command]
+    return {**command, verb: ns, **{name: bound(command[name]) for name in named}}
 
 
 def config_address(router: Router) -> str | None:
@@ -213,6 +238,9 @@ def _config(name: str, text: str, target: str = "string") -> Command:
 
 
 COMMANDS = (
+    _config("abortMoveCollection", "End a moveCollection."),
+    _config("abortReshardCollection", "End a reshardCollection."),
+    _config("abortUnshardCollection", "End an unshardCollection."),
     _config("addShard", "Register a shard."),
     _config("addShardToZone", "Put a shard into a zone."),
     _config("balancerCollectionStatus", "Whether a collection is balanced."),
@@ -224,7 +252,9 @@ COMMANDS = (
         (Field("cursor", "object"), Field("checkIndexes", "safe bool")), target="any",
         help="What is inconsistent in the catalogue.",
     ),
+    _config("cleanupReshardCollection", "See that a resharding has left nothing."),
     _config("clearJumboFlag", "Let a chunk be moved again."),
+    _config("commitReshardCollection", "Hold writes back until a resharding is done."),
     _config("configureCollectionBalancing", "Settings of the balancer for a collection."),
     _config("enableSharding", "Create a database."),
     Command(
@@ -239,13 +269,18 @@ COMMANDS = (
     _config("mergeAllChunksOnShard", "Merge a shard's chunks."),
     _config("mergeChunks", "Merge neighbouring chunks."),
     _config("moveChunk", "Move a chunk to another shard."),
+    _config("moveCollection", "Move an unsharded collection."),
     _config("movePrimary", "Move a database's primary shard."),
     _config("moveRange", "Move a range to another shard."),
     _config("refineCollectionShardKey", "Add fields to a shard key."),
     _config("removeShard", "Drain a shard and take it out."),
     _config("removeShardFromZone", "Take a shard out of a zone."),
+    _config("reshardCollection", "Give a collection another shard key."),
     _config("setAllowMigrations", "Whether chunks of a collection may move."),
     _config("shardCollection", "Shard a collection."),
     _config("split", "Split a chunk."),
+    _config("transitionFromDedicatedConfigServer", "Make the config servers a shard.", "any"),
+    _config("transitionToDedicatedConfigServer", "Drain the config servers of users' data.", "any"),
+    _config("unshardCollection", "Gather a collection on one shard."),
     _config("updateZoneKeyRange", "Assign a range of keys to a zone."),
 )

@@ -8,6 +8,7 @@ from psdb_router import accounts
 from psdb_router.commands import (
     backup_commands,
     cluster_commands,
+    key_analysis,
     maintenance_commands,
     routes,
     settings_commands,
@@ -24,5 +25,5 @@ ROUTER_COMMANDS: Final[CommandTable] = make_table(
     tuple(row for row in NOT_YET if not row.name.startswith(_OF_SHARDS)), COMMON,
     accounts.COMMANDS, cluster_commands.COMMANDS, maintenance_commands.COMMANDS,
     settings_commands.COMMANDS, transactions.COMMANDS, sharding_commands.COMMANDS,
-    backup_commands.COMMANDS, routes.COMMANDS,
+    backup_commands.COMMANDS, key_analysis.COMMANDS, routes.COMMANDS,
 )

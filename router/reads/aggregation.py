@@ -28,7 +28,7 @@ from psdb_query.stages.table import STAGES
 from psdb_query.stages.touched import foreign_names
 from psdb_router.catalogue.chunk_map import ChunkMap
 from psdb_router.catalogue.fresh import until_fresh
-from psdb_router.catalogue.routing_table import Target
+from psdb_router.catalogue.routing_table import Target, at_home
 from psdb_router.reads import queries
 from psdb_router.reads.merged_cursors import Stream, open_streams
 from psdb_router.reads.merged_pipelines import RowPorts
@@ -48,19 +48,18 @@ T = TypeVar("T")
 _BATCH_DOCUMENTS: Final = 1000
 
 
-async def needs_router(router: Router, db: str, pipeline: Any) -> bool:
+async def needs_router(router: Router, db: str, pipeline: Any, home: Target) -> bool:
     """Tell whether a pipeline over an unsharded collection touches what is not on its shard."""
     names = foreign_names(pipeline, db)
     if not names:
         return False
-    home = await router.routing.find(db, "", create=False)
     for other_db, name in names:
         if f"{other_db}.{name}" in router.routing.spread_views:
             return True
         target = await router.routing.find(other_db, name)
-        if isinstance(target, ChunkMap) or (
-            isinstance(home, Target) and target.exists and target.shard != home.shard
-        ):
+        if home.moved or not at_home(target) or (target.exists and target.shard != home.shard):
+            return True
+        if home.is_foreign and other_db != db:  # a lease is for one database
             return True
     return False
 

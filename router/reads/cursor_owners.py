@@ -35,7 +35,7 @@ class CursorOwners:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._owners: dict[int, _Owner] = {}
-        self._streams: dict[int, None] = {}
+        self._streams: dict[int, dict[str, str]] = {}
         self.total = 0
 
     def __len__(self) -> int:
@@ -46,11 +46,15 @@ class CursorOwners:
         self.total += cursor_id not in self._owners
         self._owners[cursor_id] = _Owner(channel, lsid, self._clock.monotonic())
 
-    def follow_shards(self, reply: bytes | None) -> None:
+    def follow_shards(self, reply: bytes | None, returned: dict[str, str]) -> None:
         """Note that the cursor which a reply opened is a change stream of the only shard."""
         cursor = None if reply is None else read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
-            self._streams[cursor[0]] = None
+            self._streams[cursor[0]] = returned
+
+    def returned_before(self, cursor_id: int) -> dict[str, str]:
+        """Return `RoutingTable.returned` as it was when a change stream was opened."""
+        return self._streams.get(cursor_id, {})
 
     def follows_shards(self, cursor_id: int) -> bool:
         """Tell whether a cursor has to end when there is another shard."""

@@ -37,7 +37,7 @@ from psdb_wire.channel import raise_for
 from psdb_wire.connection import Connection
 from psdb_wire.connectors import addresses
 from psdb_wire.frames import BODY_AT, Message, build_op_msg
-from psdb_wire.greeting import as_server
+from psdb_wire.greeting import Greeting, as_server
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
@@ -64,9 +64,9 @@ _REFUSED: Final = frozenset(
 class _Member:
     """One member: its pools and its monitor."""
 
-    def __init__(self, world: World, address: str) -> None:
+    def __init__(self, world: World, address: str, greeting: Greeting) -> None:
         self._make: Callable[..., ConnectionPool] = lambda **options: ConnectionPool(
-            world.network, *split_address(address), as_server(world),
+            world.network, *split_address(address), greeting,
             connect_seconds=CONNECT_SECONDS, idle_seconds_max=IDLE_SECONDS_MAX,
             **{"size_max": world.connections_max, **options},
         )
@@ -97,13 +97,15 @@ class ReplicaSetShard:
         name: The set's name.
         seeds: Some of its members.
         selection_seconds: How long a command waits for a member that fits.
+        greeting: How connections begin; None as between servers of the cluster.
 
     """
 
     def __init__(
         self, world: World, name: str, seeds: list[str], *,
-        selection_seconds: float = SELECTION_SECONDS,
+        selection_seconds: float = SELECTION_SECONDS, greeting: Greeting | None = None,
     ) -> None:
+        self._greeting = greeting or as_server(world)
         self.view = ReplicaSet.seeded(name, seeds)
         self._world = world
         self._selection_seconds = selection_seconds
@@ -295,7 +297,7 @@ class ReplicaSetShard:
         if member is None:
             if self._closed:
                 raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is stopping")
-            self._members[address] = member = _Member(self._world, address)
+            self._members[address] = member = _Member(self._world, address, self._greeting)
             member.task = asyncio.get_running_loop().create_task(self._monitor(member))
         return member
 

@@ -133,6 +133,12 @@ def _writes(body: Document) -> bool:
     return next(iter(pipeline[-1]), "") in ("$merge", "$out")
 
 
+def only_reads(body: Document) -> bool:
+    """Tell whether a command surely changes nothing."""
+    name = next(iter(body), "")
+    return name in ("getMore", "killCursors") or (name in _READS and not _writes(body))
+
+
 def may_send_again(body: Document) -> bool:
     """Tell whether a command may be carried out twice: a read, or a retryable write.
 
@@ -151,8 +157,9 @@ _TWICE: Final = frozenset({
     "balancerStop", "clearJumboFlag", "configureCollectionBalancing", "enableSharding",
     "mergeAllChunksOnShard", "mergeChunks", "moveChunk", "movePrimary", "moveRange",
     "refineCollectionShardKey", "removeShard", "removeShardFromZone", "setAllowMigrations",
-    "shardCollection",
-    "updateZoneKeyRange",
+    "shardCollection", "updateZoneKeyRange", "moveCollection", "reshardCollection",
+    "unshardCollection", "commitReshardCollection", "analyzeShardKey", "configureQueryAnalyzer",
+    "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
 })
 _ONCE: Final = frozenset({"_shardsvrMoveRange"})
 """Its sender looks how it ended before it asks again."""

@@ -12,6 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_router.servers.lanes import Lanes
 from psdb_router.servers.requests import as_forwarded
+from psdb_server.access import client_login
 from psdb_wire.channel import LocalChannel, run_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
@@ -61,7 +62,7 @@ class Shard(Protocol):
         ...
 
 
-class _OneServer:
+class OneServer:
     """What is true of a server that is a member of no set."""
 
     def leads_to(self, _host: str) -> bool:
@@ -77,7 +78,7 @@ class _OneServer:
         return False
 
 
-class RemoteShard(_OneServer):
+class RemoteShard(OneServer):
     """A single server in another process.
 
     While a request waits for its answer the server is asked for a sign of life on a connection of
@@ -156,7 +157,7 @@ class RemoteShard(_OneServer):
         await self._pool.close()
 
 
-class LocalShard(_OneServer):
+class LocalShard(OneServer):
     """A shard in this process: messages are handed over as they are, already taken apart.
 
     Attributes:
@@ -193,12 +194,14 @@ class LocalShard(_OneServer):
 
 def connect_over_network(world: World, host: str) -> Shard:
     """Make the way to `host:port`, or to a replica set `set/host:port[,host:port…]`."""
+    greeting = as_server(world)
+    if host.startswith(client_login.PREFIX) and "@" in host:
+        host, greeting = client_login.parse(host, world.secrets)
     set_name, _, addresses = host.rpartition("/")
     if set_name:
         from psdb_router.servers.replica_set import ReplicaSetShard
 
-        return ReplicaSetShard(world, set_name, addresses.split(","))
-    greeting = as_server(world)
+        return ReplicaSetShard(world, set_name, addresses.split(","), greeting=greeting)
     return RemoteShard(lambda: ConnectionPool(
         world.network, *split_address(addresses), greeting,
         size_max=world.connections_max, idle_seconds_max=IDLE_SECONDS_MAX,

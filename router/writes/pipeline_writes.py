@@ -61,10 +61,11 @@ async def out(ports: RouterPorts, target: OutTarget, batches: AsyncIterator[Batc
                 await _insert(ports, db, name, part)
                 await ports.checkpoint(len(part))
         ports.op.check()
-        await home.channel.command("admin", {
-            "renameCollection": f"{db}.{name}", "to": f"{db}.{target.collection}",
-            "dropTarget": True,
-        })
+        fields: Document = {"to": f"{db}.{target.collection}", "dropTarget": True}
+        if found.moved is None:
+            await home.channel.command("admin", {"renameCollection": f"{db}.{name}", **fields})
+        else:
+            await router.rename_everywhere(f"{db}.{name}", fields)
     except BaseException:
         await home.channel.command(db, {"drop": name})
         raise

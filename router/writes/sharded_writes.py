@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import Range
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import Routed, lineage
 from psdb_base.values import Document
 from psdb_router.catalogue import targeting
 from psdb_router.catalogue.chunk_map import ChunkMap, Piece
@@ -121,6 +121,8 @@ class WriteRun:
         self, found: ChunkMap | Target, pending: list[Write]
     ) -> tuple[list[Write], MongoError | None]:
         """Run the next statements; return those left and what was stale."""
+        if pending[0].left is not None and isinstance(found, Target) and found.moved:
+            found = found.moved  # it was unsharded in the middle of a write of many
         planned: dict[str, list[Write]] = {}
         for at, write in enumerate(pending):
             try:
@@ -148,12 +150,8 @@ class WriteRun:
 
     def _shards(self, found: ChunkMap | Target, write: Write) -> list[str]:
         """Return the shards a statement is for."""
-        if write.left is not None and (
-            isinstance(found, Target) or found.row["timestamp"] != write.of
-        ):
-            raise MongoError(
-                Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or sharded anew meanwhile"
-            )
+        if write.left is not None:
+            self._follow(found, write)
         if isinstance(found, Target):
             return [found.shard]
         pattern = found.pattern
@@ -174,6 +172,18 @@ class WriteRun:
         if write.document.get("upsert"):
             return self._upsert_shards(found, write, ranges)
         return found.shards_of(ranges) or found.owners[:1]
+
+    def _follow(self, found: ChunkMap | Target, write: Write) -> None:
+        """Keep what is left of a write of many over a resharding; 175 for another collection."""
+        now = found.moved if isinstance(found, Target) else found
+        if now is None or lineage(now.row) != lineage(write.of):
+            raise MongoError(
+                Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or sharded anew meanwhile"
+            )
+        if now.row["timestamp"] != write.of["timestamp"]:
+            write.former += ({"key": write.of["key"], "ranges": _bounds(write.left or [])},)
+            write.left = [piece for shard in now.owners for piece in now.pieces_of(shard)]
+            write.of = now.row
 
     def _upsert_shards(
         self, found: ChunkMap, write: Write, ranges: list[Range]
@@ -352,14 +362,14 @@ class WriteRun:
             write.left = [
                 piece for shard in stale for piece in parts[shard] or found.pieces_of(shard)
             ]
-            write.of = found.row["timestamp"]
+            write.of = found.row
         raise next(iter(stale.values()))
 
     async def _multi_part(
         self, found: ChunkMap, shard: str, write: Write, part: list[Piece] | None
     ) -> MongoError | None:
         """Run one shard's part; return what was stale, in which case nothing was done."""
-        ranges = None if part is None else [{"min": p[2], "max": p[3]} for p in part]
+        ranges = None if part is None else [*_bounds(part), *write.former]
         command = self._command(write.kind, [write])
         body = bson_codec.decode(await self.passthrough.send(
             await self.router.routing.shard(shard), self.db, command,
@@ -427,3 +437,7 @@ class WriteRun:
         if result.errors and result.errors[-1][0] == write.index:
             return True
         return result.matched + result.deleted + len(result.upserted) > before
+
+
+def _bounds(pieces: list[Piece]) -> list[Document]:
+    return [{"min": low, "max": high} for _, _, low, high in pieces]

@@ -26,7 +26,8 @@ class Write:
         leaves: It is an update that gives the document to another shard.
         left: Of an update or delete of many that some shards have done: the ranges of keys that it
             is still about.
-        of: Which collection these are of, by its timestamp.
+        of: The row of the collection that these are of.
+        former: What was left under each shard key that the collection has had since it began.
 
     """
 
@@ -38,6 +39,7 @@ class Write:
     leaves: bool = False
     left: list[Piece] | None = None
     of: Any = None
+    former: tuple[Document, ...] = ()
 
     @property
     def multi(self) -> bool:

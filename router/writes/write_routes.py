@@ -158,7 +158,7 @@ async def bulk_write(request: Request) -> Any:
             space = split_namespace(ns)
             spaces.append(space)
             found.append(await router.routing.find(*space, create=True))
-    targets = [one for one in found if isinstance(one, Target)]
+    targets = [one for one in found if isinstance(one, Target) and not one.is_foreign]
     if len(targets) == len(found) and len({one.shard for one in targets}) <= 1:
         sources = [
             {"ns": f"{space[0]}.{space[1]}", **one.routed.document}

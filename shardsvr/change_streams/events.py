@@ -218,6 +218,8 @@ def _of_shard_key(entry: LogEntry, effect: Effect, place: int) -> Change:
     told: Any = effect.document
     details = {name: value for name, value in told.items() if name not in ("_id", "at", "uuid")}
     kind = "refineCollectionShardKey" if "oldShardKey" in details else "shardCollection"
+    if "reshardUUID" in details:
+        kind = "reshardCollection"
     about = Effect("c", told["_id"], bytes(told["uuid"]), effect.body)
     return Change(
         entry, about, place, kind, details=details, is_expanded=True, uuid=about.uuid

@@ -11,6 +11,7 @@ from psdb_shardsvr.catalogue.collections import collection_for_write, member_of
 from psdb_shardsvr.catalogue.compatibility import COLLECTION
 from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.change_streams.feed import READ_ENTRIES
+from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
 from psdb_shardsvr.sharding.config_servers import IDENTITY
 from psdb_world.hybrid_clock import number_of
@@ -41,7 +42,8 @@ async def may_leave(request: Request) -> Reply:
     """Tell whether no migration or change of the catalogue is still to be brought to an end."""
     state = member_of(request).sharding
     busy = state.donating is not None or state.incoming or state.records.all(documents.COORDINATORS)
-    return {"mayLeave": not busy}
+    filled = any(one.name.startswith(PREFIX) for one in state.member.engine.catalogue.all())
+    return {"mayLeave": not busy and not filled}
 
 
 async def clear_identity(request: Request) -> Reply:
@@ -55,7 +57,7 @@ async def clear_identity(request: Request) -> Reply:
         part = member.engine.collection(db, name)
         own = member.sharding.ownership(row["_id"])
         if part is not None and own is not None and not own.ranges:
-            await member.catalogue(member.engine.drop_collection(part))
+            await member.catalogue(member.engine.drop_collection(part, "migration"))
     collection = await collection_for_write(member, "admin", COLLECTION)
     with member.engine.unit() as unit:
         unit.remove(collection, IDENTITY)

@@ -196,6 +196,9 @@ async def pass_time(request: Request) -> Reply:
 
 async def describe_part(request: Request) -> Reply:
     """Tell of a collection what sharding it needs: options, indexes, size."""
+    if request.args.get("settled"):  # changes of the catalogue that have begun are waited for
+        async with member_of(request).engine.catalogue_lock:
+            pass
     collection = _collection(request, required=False)
     if collection is None:
         return {"exists": False}
@@ -208,7 +211,7 @@ async def describe_part(request: Request) -> Reply:
         "exists": True, "uuid": collection.uuid, "options": collection.options,
         "indexes": [index.spec for index in collection.indexes.values()],
         "multikey": multikey, "count": Int64(collection.count),
-        "size": Int64(collection.data_size_bytes),
+        "size": Int64(collection.data_size_bytes), "building": list(collection.building),
     }
 
 
@@ -347,7 +350,7 @@ async def orphans(request: Request) -> Reply:
         db, name = split_namespace(row["_id"])
         collection = member.engine.collection(db, name)
         own = member.sharding.ownership(row["_id"])
-        if collection is None or own is None:
+        if collection is None or own is None or row.get("unsplittable"):
             continue
         count = size = 0
         for task in member.sharding.tasks(row["_id"]):
@@ -400,31 +403,35 @@ _BOUNDS: Final = (
 )
 
 
-def _internal(name: str, run: Any, fields: tuple[Field, ...], text: str) -> Command:
+def internal(name: str, run: Any, fields: tuple[Field, ...], text: str) -> Command:
+    """Make the row of a command that other servers send to a shard's primary."""
     return Command(
         name, run, fields, target="any", admin_only=True, writes=True, help=f"Internal: {text}.",
     )
 
 
 COMMANDS = (
-    _internal("_shardsvrAutoSplit", auto_split, (
+    internal("_shardsvrAutoSplit", auto_split, (
         _NS, *_BOUNDS, Field("bytesMax", "int", required=True), Field("limit", "int"),
     ), "bounds that cut a range"),
-    _internal("_shardsvrArrive", arrive, (
+    internal("_shardsvrArrive", arrive, (
         _ID, Field("database", "string", required=True), Field("step", "string", required=True),
         Field("sharded", "array"),
     ), "a database moves here"),
-    _internal("_shardsvrBlock", block, (_ID, _NS), "close a section"),
-    _internal("_shardsvrCloneDatabase", clone_database, (
+    internal("_shardsvrBlock", block, (_ID, _NS), "close a section"),
+    internal("_shardsvrCloneDatabase", clone_database, (
         _ID, Field("database", "string", required=True),
         Field("toHost", "string", required=True), Field("sharded", "array", required=True),
     ), "copy a database to its new primary shard"),
-    _internal("_shardsvrDescribePart", describe_part, (_NS,), "what a collection looks like"),
-    _internal(
+    internal(
+        "_shardsvrDescribePart", describe_part, (_NS, Field("settled", "bool")),
+        "what a collection looks like",
+    ),
+    internal(
         "_shardsvrDropDatabasePart", drop_database_part,
         (_ID, Field("database", "string", required=True)), "drop what is here of a database",
     ),
-    _internal(
+    internal(
         "_shardsvrDropPart", drop_part, (_NS, Field("uuid", "uuid")), "drop a collection's part",
     ),
     Command(
@@ -435,43 +442,43 @@ COMMANDS = (
         ),
         writes=True, retryable=True, help="Internal: the document that a write is to hit.",
     ),
-    _internal("_shardsvrMakePart", make_part, (
+    internal("_shardsvrMakePart", make_part, (
         _NS, _UUID, Field("options", "object", required=True),
         Field("indexes", "objects", required=True), Field("id", "uuid"),
     ), "make a collection's part"),
-    _internal("_shardsvrMedian", median, (_NS, *_BOUNDS), "the middle of a range"),
-    _internal("_shardsvrMoveRange", move_range, (
+    internal("_shardsvrMedian", median, (_NS, *_BOUNDS), "the middle of a range"),
+    internal("_shardsvrMoveRange", move_range, (
         _ID, _NS, _UUID, Field("range", "object", required=True),
         Field("keyPattern", "object", required=True), Field("toShard", "string", required=True),
         Field("toHost", "string", required=True), Field("bytesMax", "int"),
         Field("forceJumbo", "bool"), Field("waitForDelete", "bool"),
     ), "move a range to another shard"),
-    _internal("_shardsvrOrphans", orphans, (), "documents owned and not"),
-    _internal(
+    internal("_shardsvrOrphans", orphans, (), "documents owned and not"),
+    internal(
         "_shardsvrPassTime", pass_time, (Field("time", "timestamp", required=True),),
         "let the log pass a time",
     ),
-    _internal("_shardsvrRangeSize", range_size, (_NS, *_BOUNDS, Field("enough", "int")),
+    internal("_shardsvrRangeSize", range_size, (_NS, *_BOUNDS, Field("enough", "int")),
               "bytes of a range"),
-    _internal("_shardsvrReceiveBatch", receive_batch, (
+    internal("_shardsvrReceiveBatch", receive_batch, (
         _ID, Field("documents", "any", required=True), Field("removed", "objects", required=True),
-        Field("sessions", "objects", required=True),
+        Field("sessions", "objects", required=True), Field("origins", "array"),
     ), "take documents of a range"),
-    _internal("_shardsvrReceiveEnd", receive_end, (
+    internal("_shardsvrReceiveEnd", receive_end, (
         _ID, _NS, Field("committed", "bool", required=True),
     ), "how a migration ended"),
-    _internal("_shardsvrReceiveStart", receive_start, (
+    internal("_shardsvrReceiveStart", receive_start, (
         _ID, _NS, _UUID, Field("options", "object", required=True),
         Field("indexes", "objects", required=True), Field("key", "object", required=True),
         Field("range", "object", required=True), Field("fromShard", "string", required=True),
         Field("epoch", "any", required=True), Field("timestamp", "timestamp", required=True),
     ), "begin to take a range"),
-    _internal("_shardsvrRefresh", refresh, (Field("namespaces", "array", required=True),),
+    internal("_shardsvrRefresh", refresh, (Field("namespaces", "array", required=True),),
               "ask the config server what is owned"),
-    _internal("_shardsvrTakeCopies", take_copies, (
+    internal("_shardsvrTakeCopies", take_copies, (
         _ID, _NS, Field("documents", "any"), Field("sessions", "objects"),
     ), "take documents of a collection"),
-    _internal("_shardsvrUnblock", unblock, (_ID, _NS), "open a section"),
+    internal("_shardsvrUnblock", unblock, (_ID, _NS), "open a section"),
     Command(
         "cleanupOrphaned", cleanup_orphaned,
         (Field("startingFromKey", "object"),), target="string", admin_only=True, writes=True,

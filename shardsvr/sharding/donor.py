@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 from bson.binary import Binary
 from bson.int64 import Int64
 
-from psdb_base import bson_codec, order
+from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
@@ -238,14 +238,17 @@ class Donation(SectionHolder):
         await self._send([], [], session_rows(self.member))
 
     async def _send(
-        self, raws: list[bytes], removed: list[Any], sessions: list[_SessionRow]
+        self, records: list[Record], removed: list[Any], sessions: list[_SessionRow]
     ) -> None:
         """Send changes, in several messages where one would be too large.
 
         The recipient serves nothing of it before it has all, so the order does not matter.
         """
-        for part in _by_size(raws, len):
-            await self._send_one(documents=Binary(b"".join(part)))
+        for part in _by_size([(one.rid, one.raw) for one in records], lambda one: len(one[1])):
+            fields: Document = {"documents": Binary(b"".join(raw for _, raw in part))}
+            if self._part.collection.is_timeseries:  # measurements are known by their numbers
+                fields["origins"] = [rid for rid, _ in part]
+            await self._send_one(**fields)
         removals = [{"_id": one} for one in removed]
         for removal in _by_size(removals, lambda one: len(bson_codec.encode(one))):
             await self._send_one(removed=removal)
@@ -259,23 +262,23 @@ class Donation(SectionHolder):
         )
 
     async def _clone(self, part: Part) -> None:
-        raws: list[bytes] = []
+        copies: list[Record] = []
         size = 0
         async for records in records_in(
             part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint
         ):
             for record in records:
-                raws.append(record.raw)
+                copies.append(record)
                 size += len(record.raw)
-            if size > _BATCH_BYTES or len(raws) >= _LOG_SLICE:
-                await self._send_clones(raws, size)
-                raws, size = [], 0
-        if raws:
-            await self._send_clones(raws, size)
+            if size > _BATCH_BYTES or len(copies) >= _LOG_SLICE:
+                await self._send_clones(copies, size)
+                copies, size = [], 0
+        if copies:
+            await self._send_clones(copies, size)
 
-    async def _send_clones(self, raws: list[bytes], size: int) -> None:
-        await self._send(raws, [], [])
-        self.counts["cloned"] += len(raws)
+    async def _send_clones(self, copies: list[Record], size: int) -> None:
+        await self._send(copies, [], [])
+        self.counts["cloned"] += len(copies)
         self.counts["clonedBytes"] += size
         self.op.check()
 
@@ -297,15 +300,15 @@ class Donation(SectionHolder):
             if not entries:
                 break
             self._at = entries[-1].index
-            raws, removed, sessions = self._changes(part, entries)
-            if raws or removed or sessions:
-                await self._send(raws, removed, sessions)
-                self.counts["catchup"] += len(raws) + len(removed)
+            copies, removed, sessions = self._changes(part, entries)
+            if copies or removed or sessions:
+                await self._send(copies, removed, sessions)
+                self.counts["catchup"] += len(copies) + len(removed)
             await self.op.checkpoint(len(entries))
 
     def _changes(
         self, part: Part, entries: list[LogEntry]
-    ) -> tuple[list[bytes], list[Any], list[_SessionRow]]:
+    ) -> tuple[list[Record], list[Any], list[_SessionRow]]:
         """Collect the documents that entries changed, as they are now."""
         touched: dict[bytes, Any] = {}
         sessions: list[_SessionRow] = []
@@ -319,17 +322,19 @@ class Donation(SectionHolder):
                 sessions.append((lsid, number, entry.runs))
             for effect in entry.effects:
                 if effect.uuid == uuid and effect.op in "iud":
-                    identifier = effect.document_key.get("_id")
-                    touched[order.key(identifier, collection.collation)] = identifier
-        raws: list[bytes] = []
+                    key = effect.document_key
+                    touched[collection.key_of(key, effect.rid)] = (
+                        effect.rid if collection.is_timeseries else key.get("_id")
+                    )
+        copies: list[Record] = []
         removed: list[Any] = []
         for id_key, identifier in touched.items():
             record: Record | None = collection.by_id(id_key)
             if record is not None and part.holds(record.document()):
-                raws.append(record.raw)
+                copies.append(record)
             else:
                 removed.append(identifier)
-        return raws, removed, sessions
+        return copies, removed, sessions
 
     # -- the end -----------------------------------------------------------------------------------
 

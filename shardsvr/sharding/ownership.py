@@ -46,8 +46,7 @@ class Ownership:
         self.version = ShardVersion(row["epoch"], row["timestamp"], placed.time, placed.inc)
         self.age = (row["timestamp"], row["collectionVersion"])
         self.pattern = KeyPattern(row["key"])
-        key = self.pattern.bound_key
-        self.ranges = Ranges((key(part["min"]), key(part["max"])) for part in row["ranges"])
+        self.ranges = self.pattern.ranges(row["ranges"])
 
     def updated(self, news: Document) -> Document:
         """Return the row with what has changed since (`changed`) in its place."""
@@ -84,33 +83,43 @@ class Guard:
     Args:
         state: The shard.
         ownership: As it was.
-        ranges: Only these keys, None for all that is owned.
+        rows: Only the keys between their `min` and `max`, None for all that is owned. A row with
+            a former shard `key` narrows that down to its `ranges`.
         check: Called before documents are let through; raises when the statement is stale.
         in_past: What is read is not the latest state.
 
     """
 
     __slots__ = (
-        "_check", "_deleted", "_in_past", "_own", "_ranges", "_state", "ownership", "paths",
+        "_check", "_deleted", "_former", "_in_past", "_own", "_rows", "_state", "ownership",
+        "paths",
     )
 
     def __init__(
-        self, state: ShardingState, ownership: Ownership, ranges: Ranges | None = None,
+        self, state: ShardingState, ownership: Ownership, rows: list[Document] | None = None,
         check: Callable[[], None] | None = None, *, in_past: bool = False,
     ) -> None:
         self._in_past = in_past
         self._state = state
         self.ownership = ownership
-        self._ranges = ranges
-        self._own = ownership.ranges if ranges is None else ranges.within(ownership.ranges)
+        self._rows = rows
+        self._own = ownership.ranges
+        self._former: list[tuple[KeyPattern, Ranges]] = []
+        self.paths = frozenset(ownership.pattern.names)
+        if rows is not None:
+            self._own = ownership.pattern.ranges(r for r in rows if "min" in r).within(self._own)
+            for row in rows:
+                if "key" in row:
+                    former = KeyPattern(row["key"])
+                    self._former.append((former, former.ranges(row["ranges"])))
+                    self.paths |= frozenset(former.names)
         self._check = check
         self._deleted = state.records.get(names.DELETED, ownership.ns)
-        self.paths = frozenset(ownership.pattern.names)
 
     @property
     def lets_all_through(self) -> bool:
         """Nothing has to be hidden at this moment."""
-        return self._ranges is None and self._state.is_clean(
+        return self._rows is None and self._state.is_clean(
             self.ownership, in_past=self._in_past
         )
 
@@ -139,7 +148,9 @@ class Guard:
             self._check()
         if self.lets_all_through:
             return True
-        return self._own.contains(self.ownership.pattern.key(document))
+        return self._own.contains(self.ownership.pattern.key(document)) and all(
+            ranges.contains(pattern.key(document)) for pattern, ranges in self._former
+        )
 
     def select(self, documents: list[Any]) -> list[Any]:
         """Return those that may be seen, in order."""
@@ -147,5 +158,7 @@ class Guard:
             self._check()
         if self.lets_all_through:
             return documents
+        for pattern, ranges in self._former:
+            documents = [one for one in documents if ranges.contains(pattern.key(one))]
         key, contains = self.ownership.pattern.key, self._own.contains
         return [document for document in documents if contains(key(document))]

@@ -1,4 +1,4 @@
-"""Sections closed for changes of the catalogue: shardCollection, movePrimary, refine, drop.
+"""Sections closed for changes of the catalogue, such as shardCollection and movePrimary.
 
 The config server closes them, commits the change, and opens them. A member that is not told the
 end (the config server was lost meanwhile) fences the change, as a donor does, and goes on with
@@ -15,8 +15,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.labels import RETRYABLE_CODES
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding import outcomes
-from psdb_shardsvr.sharding.coordinator import Kind, Phase
+from psdb_shardsvr.sharding import outcomes, replacement
+from psdb_shardsvr.sharding.coordinator import Kind, Phase, locked
 from psdb_shardsvr.sharding.critical_sections import SectionHolder
 from psdb_shardsvr.sharding.database_donor import drop_what_has_left
 
@@ -112,6 +112,9 @@ async def open_again(state: ShardingState, identifier: Any, ns: str) -> None:
     reply = await _news_of(state, ns)
     if "." not in ns:
         await drop_what_has_left(state, identifier, reply.get("database"))
+    elif "replacement" in reply:
+        async with locked(state.member, f"replacement of {reply['replacement']['to']}"):
+            await replacement.carry_out(state, identifier, reply["replacement"])
     await state.records.ready()
     if state.records.find(names.COORDINATORS, identifier) is None:
         return  # somebody else was first

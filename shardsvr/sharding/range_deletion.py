@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 _NO_READERS: Final = frozenset({
     "_shardsvrMoveRange", "_shardsvrReceiveStart", "cleanupOrphaned", "hello", "isMaster",
+    "moveChunk", "moveCollection", "movePrimary", "moveRange", "refineCollectionShardKey",
+    "reshardCollection", "unshardCollection",
 })
 """Commands that no range deletion waits for: they wait for one, or for a change of the topology."""
 _DELETE_DOCUMENTS: Final = 128
@@ -53,6 +55,7 @@ class Readers:
             noted = self._noted[identifier] = (None, [
                 op.opid for op in member.operations.running.values()
                 if op.connection is not None and op.name not in _NO_READERS
+                and not op.name.startswith("_configsvr")
             ])
         cursors, operations = noted
         if cursors is None:
@@ -115,15 +118,14 @@ async def _look_at_pending(
 async def delete_range(state: ShardingState, task: Document) -> bool:
     """Delete a range; False when somebody still reads it."""
     member = state.member
-    db, _, name = task["nss"].partition(".")
     pattern = KeyPattern(task["keyPattern"])
     low, high = (pattern.bound_key(task["range"][side]) for side in ("min", "max"))
-    collection: Collection | None = member.engine.collection(db, name)
-    if collection is not None and bytes(collection.uuid) == bytes(task["collectionUuid"]):
+    collection = member.engine.catalogue.by_uuid.get(bytes(task["collectionUuid"]))
+    if collection is not None:
         if state.readers.are_left(task):
             return False
         await _announce(state, task)
-        op = member.internal_operation("rangeDeleter", db)
+        op = member.internal_operation("rangeDeleter", collection.db)
         try:
             async for found in records_in(collection, pattern, low, high, op.checkpoint):
                 if collection.dropped:

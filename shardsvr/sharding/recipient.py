@@ -21,6 +21,7 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding import outcomes
+from psdb_shardsvr.sharding.copies import Copies
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.claims import ClaimedError
 
@@ -43,12 +44,14 @@ class Incoming:
         ns: The collection.
         donor: The shard that gives.
         seen: When it last sent something, by the monotonic clock.
+        measurements: What has come of a time-series collection.
 
     """
 
     ns: str
     donor: str
     seen: float
+    measurements: Copies | None = None
 
 
 async def start(state: ShardingState, args: Document) -> None:
@@ -156,9 +159,14 @@ async def take(state: ShardingState, args: Document) -> None:
         if state.incoming.get(bytes(args["id"])) is not found:
             raise _not_under_way()
 
-    await put_copies(state, collection, bytes(args["documents"]), check)
-    check()
-    _remove_all(state, collection, [row["_id"] for row in args["removed"]])
+    removed = [row["_id"] for row in args["removed"]]
+    if collection.is_timeseries:
+        found.measurements = found.measurements or Copies(member.engine, collection)
+        await found.measurements.take({"origins": [], **args, "changed": removed}, check)
+    else:
+        await put_copies(state, collection, bytes(args["documents"]), check)
+        check()
+        _remove_all(state, collection, removed)
     for row in args["sessions"]:
         note_session(state, row)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import Ranges
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query.filters import Filter
@@ -100,13 +99,10 @@ class Scope:
             return filter_
         if at_once and self.shows_all:
             return filter_
-        ranges = None
-        if self.routed.ranges is not None:
-            key = own.pattern.bound_key
-            ranges = Ranges((key(row["min"]), key(row["max"])) for row in self.routed.ranges)
         # A multi-document write keeps its section open: it needs no check, and must not stop.
         guard = Guard(
-            self._state, own, ranges, self.check if writes else None, in_past=self._in_past
+            self._state, own, self.routed.ranges, self.check if writes else None,
+            in_past=self._in_past,
         )
         return filter_.guarded(guard)
 

@@ -27,6 +27,7 @@ from psdb_wire.connectors import Connectors, Peer
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
+    from psdb_shardsvr.resharding.recipient import Successor
     from psdb_shardsvr.sharding.coordinator import Coordinator
     from psdb_shardsvr.sharding.recipient import Incoming
     from psdb_store.records.collection import Collection
@@ -47,6 +48,7 @@ class ShardingState:
         readers: Who may still show what was given away.
         incoming: Migrations to here under way, by id.
         arrivals: Databases that move here.
+        successors: Collections that a resharding fills here, by uuid.
         wake: Set to have range deletions looked at at once.
 
     """
@@ -62,6 +64,7 @@ class ShardingState:
         self.readers = Readers(member)
         self.incoming: dict[bytes, Incoming] = {}
         self.arrivals = Arrivals()
+        self.successors: dict[bytes, Successor] = {}
         self.wake = asyncio.Event()
         self._ways = Connectors(self._connect)
         self._tasks_at: tuple[Any, ...] = ()
@@ -72,6 +75,7 @@ class ShardingState:
         self.service.end()
         self.sections.open_all()
         self.incoming = {}
+        self.successors = {}
         self.arrivals = Arrivals()
 
     @property

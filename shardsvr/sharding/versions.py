@@ -136,6 +136,10 @@ class Versions:
             known = UNSHARDED if own is None else own.version
             if not known.agrees(routed.shard) or ns in self._state.sections.closed:
                 return self._stale(ns, routed.shard, known)
+            if own is not None:
+                part = self._state.member.engine.catalogue.by_uuid.get(bytes(own.row["uuid"]))
+                if part is not None and part.ns != ns:  # it is about to take this name
+                    return self._stale(ns, routed.shard, known)
         if routed.database is not None:
             row = self._state.database(db)
             known_version = None if row is None else row["version"]
@@ -217,6 +221,14 @@ class Versions:
         own = self._state.ownership(ns)
         if own is not None:
             raise self._stale(ns, UNSHARDED, own.version)
+
+    async def admit_renaming(self, request: Request, *namespaces: str) -> None:
+        """Return when no other shard has to do with any of these names; else StaleConfig."""
+        sections = self._state.sections
+        while closed := [ns for ns in namespaces if ns in sections.closed]:
+            await sections.wait(request, closed[0])
+        for ns in namespaces:
+            self.refuse_sharded(ns)
 
 
 def _source_versions(row: Document) -> Routed:

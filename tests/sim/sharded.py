@@ -290,6 +290,7 @@ class Mover(Worker):
     def __init__(self, books: Books, name: str, client: Any, trial: ShardedScenario) -> None:
         super().__init__(books, name, client)
         self.trial = trial
+        self.refusals = BAD_CHANGES
         self.done: dict[str, int] = {}
 
     async def step(self) -> None:
@@ -297,7 +298,7 @@ class Mover(Worker):
         try:
             await self.client.command("admin", command)
         except MongoError as error:
-            if error.code not in BAD_CHANGES:
+            if error.code not in self.refusals:
                 raise
             return
         kind = next(iter(command))

@@ -1,0 +1,1 @@
+"""Shards of another engine: they hold whole databases, and get the commands of any client."""

@@ -1,0 +1,1 @@
+"""Laying a collection out anew while it is used: another shard key, another shard, or no key."""

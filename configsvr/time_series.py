@@ -1,0 +1,50 @@
+"""Shard keys of time-series collections.
+
+There are no buckets (decision 0014): chunks are ranges of the measurements' own fields.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import KeyPattern
+from psdb_base.values import Document
+from psdb_query.describe import text_of
+
+_TIME_HASHED: Final = 880031
+_TIME_NOT_LAST: Final = 5914000
+_MEASURED: Final = 5914001
+
+
+def check_key(pattern: KeyPattern, options: Document | None) -> None:
+    """Raise for a key that a collection with these `timeseries` options may not have."""
+    if options is None:
+        return
+    for name in pattern.names:
+        if name != options.get("timeField"):
+            if name.partition(".")[0] != options.get("metaField"):
+                raise MongoError(
+                    _MEASURED, "only the time field or meta field can be part of shard key pattern"
+                )
+        elif name != pattern.names[-1]:
+            raise MongoError(
+                _TIME_NOT_LAST,
+                f"the time field '{name}' can be only at the end of the shard key pattern",
+            )
+        elif name == pattern.hashed:
+            raise MongoError(
+                _TIME_HASHED,
+                f"Invalid shard key for time-series collection: {text_of(pattern.spec)}. Shard "
+                "keys on the time field must be ascending or descending (numbers only).",
+            )
+
+
+def check_same(asked: Document | None, there: Document | None) -> None:
+    """Raise 72 when `timeseries` options are given, and are not those of the collection."""
+    if asked and any((there or {}).get(name) != value for name, value in asked.items()):
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            "The `timeseries` options provided must match the ones of the existing collection. "
+            f"Requested {text_of(asked)} but found {text_of(there or {})}",
+        )

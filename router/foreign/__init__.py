@@ -1,0 +1,1 @@
+"""Databases on shards of another engine; `psdb_configsvr.foreign` moves them there and back."""

@@ -1,0 +1,1 @@
+"""A shard's part in laying a collection out anew; `psdb_configsvr.resharding` drives it."""

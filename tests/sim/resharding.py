@@ -1,0 +1,104 @@
+"""Reshardings and moves of collections, beside all that the other sharded scenarios do.
+
+    PYTHONPATH=tests python -m sim.resharding --seed 25 --log
+
+Seeds take turns: the clients of `sharded`, those with transactions, consumers of change streams.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from typing import Any
+
+from psdb_base.values import Document
+from psdb_shardsvr.resharding.recipient import PREFIX
+from sim import by_hand, sharded_replay
+from sim.replica_workload import DB, Worker
+from sim.sharded import BAD_CHANGES, SECONDS, Mover, Result, RouterClient, ShardedScenario
+from sim.sharded_transactions import TransactionsOverShards
+from sim.stream_consumers import StreamScenario
+from sim.trial import SETTLE_SECONDS_MAX
+from sim.workload import expect
+
+KINDS = ("moveCollection", "reshardCollection", "unshardCollection")
+REFUSALS = BAD_CHANGES | {61, 118, 338, 339, 340, 341, 405, 4952606}
+
+
+class KeyChanger(Mover):
+    """Gives collections other keys, or none; moves them; changes its mind."""
+
+    def draw(self) -> Document:
+        rng, shard = self.rng, self.rng.choice(self.trial.shards)
+        name = rng.choice(self.trial.busy)
+        ns, key = f"{DB}.{name}", self.trial.sharded[name]
+        other = rng.choice([key, {"_id": 1}, {"_id": "hashed"}, dict.fromkeys(key, "hashed")])
+        return rng.choices([
+            {
+                "reshardCollection": ns, "key": other, "forceRedistribution": True,
+                "numInitialChunks": rng.randint(1, 3),
+            },
+            {"unshardCollection": ns, "toShard": shard},
+            {"shardCollection": ns, "key": {"_id": 1}},
+            {"moveCollection": f"{DB}.counters", "toShard": shard},
+            {"abortReshardCollection": ns},
+        ], [8, 1, 1, 1, 2])[0]
+
+
+class WithReshardings(ShardedScenario):
+    """Adds them to a scenario; `busy` are the collections that its clients write to."""
+
+    busy = ("docs", "items", "items", "registers", "tags")
+
+    def workers(self) -> list[Worker]:
+        workers = super().workers()
+        changers = [KeyChanger(self.books, f"key{n}", self.router_client(), self) for n in range(2)]
+        self.movers += changers
+        for mover in self.movers:
+            mover.refusals = REFUSALS | {23}
+        return [*workers, *changers]
+
+    async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:
+        await super().settle(workers, tasks)
+        end = self.loop.time() + 2 * SETTLE_SECONDS_MAX
+        while left := [
+            change.describe() for node in self.groups["config"]
+            for change in node.member.sharding.service.running
+        ] + [
+            (node.name, one.ns) for node in self.members()
+            for one in node.member.engine.collections(DB) if one.name.startswith(PREFIX)
+        ]:
+            expect(self.loop.time() < end, f"left of reshardings: {left}")
+            await asyncio.sleep(0.5)
+
+    async def check_changes(self, client: RouterClient) -> None:
+        ns = f"{DB}.items"
+        await self.surely(client, {"unshardCollection": ns, "toShard": self.shards[0]})
+        await self.surely(client, {"shardCollection": ns, "key": {"k": 1}})
+        await super().check_changes(client)
+
+
+class WithTransactions(WithReshardings, TransactionsOverShards):
+    busy = ("accounts", "lists", "tokens")
+
+
+class WithStreams(WithReshardings, StreamScenario):
+    busy = ("accounts", "items", "tags", "tokens")
+
+
+def scenario(seed: int, **options: Any) -> WithReshardings:
+    """Make the run of a seed."""
+    return (WithReshardings, WithTransactions, WithStreams)[seed % 3](seed, **options)
+
+
+def totals_of(results: list[Result]) -> dict[str, int]:
+    """Add up what the runs did."""
+    done = sum(result.changes.get(kind, 0) for result in results for kind in KINDS)
+    return {**sharded_replay.totals_of(results), "reshardings answered": done}
+
+
+if __name__ == "__main__":
+    raise SystemExit(by_hand.main(
+        sys.argv[1:], about=__doc__, make=scenario, row=sharded_replay.row, totals=totals_of,
+        seconds=SECONDS,
+    ))
