@@ -74,8 +74,8 @@ def tls_options(options: argparse.Namespace) -> TlsOptions | None:
     trusting = (options.parameters or {}).get("tlsUseSystemCA") == "true"
     if not options.tlsCAFile and not trusting:
         raise ValueError(
-            "The use of TLS without specifying a chain of trust is no longer supported: give "
-            "--tlsCAFile"
+            "The use of TLS without specifying a chain of trust is no longer supported: "
+            "--tlsMode needs --tlsCAFile"
         )
     if not options.tlsCertificateKeyFile:
         raise ValueError("need tlsCertificateKeyFile when TLS is enabled")

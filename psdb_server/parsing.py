@@ -172,7 +172,7 @@ _TIMED_FIRST: Final = frozenset({"count", "distinct"})
 
 def _check_first(command: Command, body: Document) -> None:
     """Raise for what is told before a bad value of a late generic argument, if there is any."""
-    if command.name in _TIMED_FIRST:
+    if command.name in _TIMED_FIRST or "autocommit" in body:  # which needs its `txnNumber`
         return
     before = list(body)
     if command.name == "find" and "maxTimeMS" in body:

@@ -55,6 +55,7 @@ def checked_options(request: Request) -> Document:
     if "clusteredIndex" in args:
         _check_not_sized(args)
     if args.get("clusteredIndex") and "idIndex" in args:
+        specifications.check(args["idIndex"])  # what is no index is told first
         raise MongoError(
             Code.INVALID_OPTIONS,
             "The 'clusteredIndex' option is not supported with the 'idIndex' option",

@@ -152,7 +152,7 @@ async def drop_part(request: Request) -> Reply:
         await member.cursors.fail(ns, dropped(collection))
     await state.records.write(
         remove=[
-            (names.COLLECTIONS, ns), (names.DELETED, ns),
+            (names.COLLECTIONS, ns), (names.DELETED, ns), (names.KEYS, ns),
             *((names.DELETIONS, task["_id"]) for task in state.tasks(ns)),
         ]
     )

@@ -60,5 +60,6 @@ def _note(
             state.records.remove(unit, names.DELETIONS, task["_id"])
     for ns in (source, target):
         state.records.remove(unit, names.DELETED, ns)
+    state.records.remove(unit, names.KEYS, source)
     if ownership is not None:
         state.note_ownership(unit, target, ownership)

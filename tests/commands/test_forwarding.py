@@ -24,7 +24,7 @@ WRONG = {
     "cluster time": FIND | {"$clusterTime": 1},
     "cluster time without its field": FIND | {"$clusterTime": {}},
     "comment is anything": FIND | {"comment": {"a": 1}},
-    "max time": FIND | {"maxTimeMS": "soon"},
+    "max time": INSERT | {"maxTimeMS": "soon"},
     "max time below zero": FIND | {"maxTimeMS": -1},
     "read concern": FIND | {"readConcern": {"level": "always"}},
     "read concern of a write": INSERT | {"readConcern": {"level": "majority"}},

@@ -32,7 +32,6 @@ ROWS: Final[list[tuple[Doc, int | Doc]]] = [
     *(({**FIND, "maxTimeMS": value}, 2) for value in (1.5, NAN, INFINITY, None)),
     *(({**FIND, "maxTimeMS": value}, 2) for value in (-1, D("-1"), Int64(2**31))),
     *(({**COUNT, "maxTimeMS": value}, 2) for value in ("1000", True, None)),
-    ({**FIND, "maxTimeMS": "1000"}, 14),
     # Counts are cut or rounded half even; NaN is 0, and infinity more than there is.
     ({**COUNT, "skip": 1.9}, TWO),
     ({**COUNT, "skip": D("1.5")}, ONE),
@@ -80,7 +79,8 @@ def database(request: pytest.FixtureRequest) -> Any:
 def test_numbers_are_taken_as_mongodb_takes_them(database: Any) -> None:
     host, port = database.client.address
     client = RawClient((host, port))
-    for command, expected in ROWS:
+    by_role = ({**FIND, "maxTimeMS": "1000"}, 2 if database.client.is_mongos else 14)
+    for command, expected in (*ROWS, by_role):
         reply = client.command({**command, "$db": database.name})
         if isinstance(expected, int):
             assert reply.get("code", 0) == expected, (command, reply)

@@ -8,8 +8,9 @@ into the script.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import fields
 from pathlib import Path
+
+from msgspec.structs import fields
 
 from psdb_raft.values import HardState, Settings
 from raft.lab import Lab, Node, parse_config, show, show_config

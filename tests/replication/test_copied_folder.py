@@ -40,7 +40,7 @@ def test_a_member_starts_on_a_copy_of_another_ones_files(tmp_path: Path) -> None
         until(lambda: _states(client) == ["PRIMARY", "SECONDARY", "SECONDARY"])
 
         # A second name of the same server is refused, and makes it no other member.
-        config["version"] += 1
+        config["version"] += 10  # the copy gets its id, and then its vote, by versions of their own
         for number in range(3):
             alias = replicas.hosts[number].replace("127.0.0.1", "localhost")
             row = {"_id": 9, "host": alias, "votes": 0, "priority": 0}
