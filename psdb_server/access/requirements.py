@@ -13,6 +13,7 @@ from psdb_base import bson_codec
 from psdb_base.values import Document
 from psdb_query.stages.touched import foreign_names
 from psdb_server.access.resources import CLUSTER, Resource
+from psdb_server.command import ALIASES
 from psdb_server.privileges import On
 
 if TYPE_CHECKING:
@@ -58,7 +59,8 @@ def _of(asked: Asked, table: dict[str, Command]) -> Iterator[Required]:
     name = asked.command.name
     if name == "explain":
         inner = asked.target if type(asked.target) is dict else {}
-        row = table.get(next(iter(inner), ""))
+        verb = next(iter(inner), "")
+        row = table.get(ALIASES.get(verb, verb))
         if row is not None:
             yield from _of(Asked(row, asked.db, inner, asked.message), table)
         return
@@ -92,7 +94,8 @@ def _output(asked: Asked) -> Iterable[Resource]:
     if type(out) is str:
         return ((asked.db, out),)
     if type(out) is dict and "inline" not in out:
-        return ((str(out.get("db", asked.db)), str(next(iter(out.values()), ""))),)
+        db = str(out.get("db", asked.db))
+        return [(db, str(out[verb])) for verb in ("merge", "reduce", "replace") if verb in out]
     return ()
 
 
@@ -146,6 +149,7 @@ def _aggregate(asked: Asked) -> Iterator[Required]:
         yield from _FIRST_STAGES[first](asked, stages[0][first])
     else:
         yield asked.collection, "find"
+    yield from _within(asked, stages)
     written = {"$out": ("insert", "remove"), "$merge": ("insert", "update")}
     for stage in stages:
         kind = next(iter(stage))
@@ -154,6 +158,22 @@ def _aggregate(asked: Asked) -> Iterator[Required]:
                 yield resource, action
     if asked.body.get("bypassDocumentValidation"):
         yield asked.collection, "bypassDocumentValidation"
+
+
+def _within(asked: Asked, stages: Any) -> Iterator[Required]:
+    """Return what the first stages of inner pipelines need: as much as outside."""
+    for stage in stages if type(stages) is list else ():
+        for kind, spec in stage.items() if type(stage) is dict else ():
+            if type(spec) is not dict:
+                continue
+            if kind == "$facet":
+                for part in spec.values():
+                    yield from _within(asked, part)
+            elif kind in ("$lookup", "$unionWith") and "pipeline" in spec:
+                own = {key: value for key, value in spec.items() if key != "pipeline"}
+                db, name = next(iter(foreign_names([{kind: own}], asked.db)), (asked.db, ""))
+                inner = {"aggregate": name, "pipeline": spec["pipeline"]}
+                yield from _aggregate(Asked(asked.command, db, inner, asked.message))
 
 
 def _change_stream(asked: Asked, spec: Any) -> Iterator[Required]:
@@ -180,6 +200,10 @@ def _on_collection(action: str) -> Callable[[Asked, Any], Iterator[Required]]:
     return needed
 
 
+def _on_cluster(action: str) -> Callable[..., Iterator[Required]]:
+    return lambda *_: iter(((CLUSTER, action),))
+
+
 _FIRST_STAGES: Final[dict[str, Callable[[Asked, Any], Iterator[Required]]]] = {
     "$changeStream": _change_stream,
     "$collStats": _on_collection("collStats"),
@@ -187,8 +211,12 @@ _FIRST_STAGES: Final[dict[str, Callable[[Asked, Any], Iterator[Required]]]] = {
     "$documents": lambda _asked, _spec: iter(()),
     "$indexStats": _on_collection("indexStats"),
     "$listLocalSessions": _sessions,
+    "$listSampledQueries": _on_cluster("listSampledQueries"),
     "$listSessions": _sessions,
     "$planCacheStats": _on_collection("planCacheRead"),
+    "$querySettings": _on_cluster("querySettings"),
+    "$queryStats": _on_cluster("queryStatsRead"),
+    "$shardedDataDistribution": _on_cluster("shardedDataDistribution"),
 }
 
 
@@ -259,7 +287,8 @@ def _users_info(asked: Asked) -> Iterator[Required]:
 
 
 def _profile(asked: Asked) -> Iterator[Required]:
-    if type(asked.target) in (int, float) and asked.target < 0:
+    sets = any(name in asked.body for name in ("filter", "sampleRate", "slowms"))
+    if type(asked.target) in (int, float) and asked.target < 0 and not sets:
         yield (asked.db, "system.profile"), "find"
     else:
         yield (asked.db, ""), "enableProfiler"
@@ -299,10 +328,6 @@ def _nothing(_asked: Asked) -> Iterator[Required]:
     return iter(())
 
 
-def _kill(action: str) -> Callable[[Asked], Iterator[Required]]:
-    return lambda _asked: iter(((CLUSTER, action),))
-
-
 _SPECIAL: Final[dict[str, Callable[[Asked], Iterator[Required]]]] = {
     "aggregate": _aggregate,
     "bulkWrite": _bulk_write,
@@ -314,7 +339,7 @@ _SPECIAL: Final[dict[str, Callable[[Asked], Iterator[Required]]]] = {
     "grantRolesToRole": _with_roles(None, "grantRole"),
     "grantRolesToUser": _with_roles(None, "grantRole"),
     "killCursors": _nothing,
-    "killOp": _kill("killop"),
+    "killOp": _on_cluster("killop"),
     "killSessions": _nothing,
     "listCollections": _list_collections,
     "listDatabases": _nothing,  # each sees those where it may do something

@@ -115,3 +115,23 @@ def test_a_retried_write_is_done_once(users: tuple[Client, Client, Client]) -> N
             reply = connection.command("x", bson.SON(write))
             assert reply["n"] == 1
     assert ada.x.things.find_one({"_id": 7})["n"] == 2
+
+
+@pytest.mark.parametrize(("db", "command"), [
+    *(
+        ("admin", {"aggregate": 1, "pipeline": [{stage: {}}], "cursor": {}})
+        for stage in ("$listSampledQueries", "$querySettings", "$shardedDataDistribution")
+    ),
+    ("x", {"aggregate": "things", "cursor": {}, "pipeline": [
+        {"$unionWith": {"coll": "things", "pipeline": [{"$indexStats": {}}]}},
+    ]}),
+    ("x", {"explain": {"findandmodify": "things", "remove": True}}),
+    ("config", {"find": "system.shardLogins"}),
+])
+def test_a_reader_gets_no_more_by_other_words(guarded: Server, users, db, command) -> None:
+    root = users[0]
+    if not root.admin.command("usersInfo", "reader")["users"]:
+        roles = ["readAnyDatabase", {"role": "read", "db": "config"}]
+        root.admin.command("createUser", "reader", pwd="p", roles=roles)
+    with logged_in(guarded, "reader") as reader:
+        assert code_of(lambda: reader[db].command(command)) == 13
