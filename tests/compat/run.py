@@ -41,6 +41,10 @@ TOPOLOGIES: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         "`psdb up --shards 2 --replicas 2 --routers 2`, with `enableTestCommands`",
         ("--shards", "2", "--replicas", "2", "--routers", "2", *_TESTS),
     ),
+    "secured": (
+        "`psdb up --replset rs0` with users and TLS, with `enableTestCommands`",
+        ("--replset", "rs0", "--replicas", "1", "--auth", "--tlsMode", "requireTLS", *_TESTS),
+    ),
 }
 """By name: what is run, and the flags of `psdb up`."""
 RESULTS: Final = ("passed", "failed", "skipped", "not eligible")
@@ -77,6 +81,12 @@ def run_all(topology: str, files: list[str], *, resume: bool) -> list[suite.File
 def _start(topology: str, dbpath: Path) -> Iterator[Callable[[], int]]:
     """Start what a topology is; give the port, after a look whether it still runs."""
     flags = TOPOLOGIES[topology][1]
+    if topology == "secured":  # the suite finds that out, and makes its user, by itself
+        folder = suite.fetch() / "test" / "certificates"
+        flags += (
+            "--tlsCertificateKeyFile", str(folder / "server.pem"),
+            "--tlsCAFile", str(folder / "ca.pem"), "--tlsAllowConnectionsWithoutCertificates",
+        )
     if flags:
         with Cluster(dbpath, *flags) as cluster:
             yield lambda: int(cluster.processes()[0]["port"])
@@ -110,14 +120,8 @@ def _chapter(topology: str, runs: list[suite.FileRun], known: KnownFailures) -> 
     totals = [sum(run.count(result) for run in rows) for result in RESULTS]
     ran = totals[0] + totals[1]
     share = 100 * totals[0] / max(ran, 1)
-    later = sum(
-        is_later(known.reason(outcome.id) or "")
-        for run in rows for outcome in run.outcomes if outcome.result == "failed"
-    )
-    without = 100 * totals[0] / max(ran - later, 1)
     summary = (
-        f"**{totals[0]} of {ran} tests that ran passed ({share:.1f} %; {without:.1f} % without "
-        f"those of transactions, change streams and snapshot reads)**; {totals[2]} skipped, "
+        f"**{totals[0]} of {ran} tests that ran passed ({share:.1f} %)**; {totals[2]} skipped, "
         f"{totals[3]} not eligible."
     )
     lines = [
@@ -133,11 +137,6 @@ def _chapter(topology: str, runs: list[suite.FileRun], known: KnownFailures) -> 
         lines.append(f"| {run.file} | {counts} | {run.ended_early} |")
     lines += ["| **all** | " + " | ".join(f"**{total}**" for total in totals) + " | |", ""]
     return [*lines, *_reasons(rows, known), ""]
-
-
-def is_later(reason: str) -> bool:
-    """Tell whether a failure is of a feature that PSDB does not have at all yet."""
-    return reason.startswith(("change streams", "transactions", "snapshot reads"))
 
 
 def _reasons(runs: list[suite.FileRun], known: KnownFailures) -> list[str]:
