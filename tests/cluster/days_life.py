@@ -1,9 +1,9 @@
 """A day in the life of a sharded cluster, scaled down: `python tests/cluster/days_life.py SECONDS`.
 
 Clients come and go, some without a word, while shards and members are cut off, frozen and killed,
-and packets and disks are late. Afterwards each acknowledged document is there once, and no server
-has kept descriptors, connections or much memory of it. Run it under a small limit of open files
-(`ulimit -n 1024`).
+and packets and disks are late; the logs of some go to a full pipe. Afterwards each acknowledged
+document is there once, and no server has kept descriptors, connections or much memory of it. Run it
+under a small limit of open files (`ulimit -n 1024`).
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import multiprocessing
+import os
 import random
 import sys
 import threading
@@ -121,6 +122,19 @@ def figures(address: str) -> tuple[int, int]:
     return len(list(Path(f"/proc/{pid}/fd").iterdir())), int(resident.split()[1]) * 1024
 
 
+def fill_log_pipe(cluster: ShardedCluster, address: str) -> None:
+    """Start a server anew with a full pipe for its log, which stays open and is never read."""
+    with MongoClient(address, directConnection=True) as client:
+        log = Path(f"/proc/{client.admin.command('serverStatus')['pid']}/fd/2").resolve()
+    log.unlink()
+    os.mkfifo(log)
+    pipe = os.open(log, os.O_RDWR | os.O_NONBLOCK)
+    with contextlib.suppress(BlockingIOError):
+        while True:
+            os.write(pipe, bytes(4096))
+    cluster.restart(address)
+
+
 def wait(what: str, holds: Callable[[], object]) -> None:
     """Wait until something holds."""
     end = time.monotonic() + WAIT_SECONDS_MAX
@@ -135,6 +149,8 @@ def live(seconds: float, seed: int) -> None:
         client = cluster.client()
         client.admin.command("shardCollection", "life.items", key={"_id": "hashed"})
         servers = [*cluster.routers, *cluster.members]
+        for server in (*cluster.routers, *(members[0] for members in cluster.shards.values())):
+            fill_log_pipe(cluster, server)
         before = {server: figures(server) for server in servers}
         apart = multiprocessing.get_context("spawn")
         over, answers = apart.Event(), apart.Queue()
@@ -162,6 +178,7 @@ def live(seconds: float, seed: int) -> None:
                 f"{server} closes its connections",
                 lambda server=server, limit=limit: figures(server)[0] <= limit,
             )
+            print(f"{server}: (descriptors, bytes) {before[server]} -> {figures(server)}")
             assert figures(server)[1] < before[server][1] + MEMORY_BYTES_MAX
         print(f"{len(found)} documents, {len(acknowledged)} acknowledged", flush=True)
 
