@@ -79,7 +79,7 @@ class LocalCluster:
             return LocalShard(self.config.handle, self._connection_id)
         for name, member in self.shards.items():
             if host == host_of(name):
-                return LocalShard(member.handle, self._connection_id, member.answer)
+                return LocalShard(member.handle, self._connection_id, member)
         from psdb_router.servers.shards import connect_over_network
 
         return connect_over_network(self.config.world, host)

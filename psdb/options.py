@@ -467,8 +467,8 @@ def _security_document(options: argparse.Namespace) -> Document:
         security["clusterAuthMode"] = options.clusterAuthMode
     if options.transitionToAuth:
         security["transitionToAuth"] = True
-    if options.auth:
-        security["authorization"] = "enabled"
+    if options.auth or options.keyFile:  # who reads of a key alone takes it for "enabled"
+        security["authorization"] = "enabled" if options.auth else "disabled"
     if options.noscripting:
         security["javascriptEnabled"] = False
     return security

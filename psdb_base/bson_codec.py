@@ -19,6 +19,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
 
 from psdb_base import exact_codec
+from psdb_base.errors import MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
 from psdb_base.values import Document
@@ -44,6 +45,7 @@ OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_MESSAGE_MAX
 """A document of no more bytes cannot nest too deep."""
 _c_decode: Final = _cbson._bson_to_dict  # noqa: SLF001 -- the fast entry, without per-call set-up
+_c_decode_all: Final = _cbson._decode_all  # noqa: SLF001
 _c_encode: Final = _cbson._dict_to_bson  # noqa: SLF001
 _CANNOT: Final = (
     InvalidDocument, OverflowError, UnicodeError, RecursionError, ValueError, TypeError,
@@ -118,6 +120,26 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
     except (InvalidDocument, SystemError):
         return False
     return not doubtful or not exact_codec.holds_unplain(raw)
+
+
+def decode_many(raws: list[bytes], joined: bytes, depth_max: int) -> list[Document] | None:
+    """Decode unchecked documents by the C codec alone; None when one is not for it.
+
+    Such a one is malformed, too deep, not given back exactly, or has a name that begins with `$`.
+    """
+    try:
+        if len(joined) > NESTED_LEVEL_BYTES_MIN * depth_max:
+            for raw in raws:
+                if len(raw) > NESTED_LEVEL_BYTES_MIN * depth_max:
+                    check_depth(raw, depth_max)
+        docs: list[Document] = _c_decode_all(joined, OPTIONS)
+        if [_c_encode(doc, False, OPTIONS, False) for doc in docs] != raws:
+            return None
+    except (MongoError, InvalidBSON, *_CANNOT):
+        return None
+    if b"$" in joined and any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))):
+        return None
+    return docs
 
 
 def split(raws: bytes) -> Iterator[bytes]:

@@ -192,6 +192,25 @@ def document_line(raw: bytes, doc: Document) -> bytes:
         return orjson.dumps(exact)  # scopes within scopes, deeper than orjson goes
 
 
+def plain_lines(
+    raws: list[bytes], joined: bytes, depth_max: int
+) -> tuple[list[Document], list[bytes]] | None:
+    """Check, decode and write many documents as `document_line` does; None unless all are plain."""
+    docs = bson_codec.decode_many(raws, joined, depth_max)
+    if docs is None:
+        return None
+    dumps = orjson.dumps
+    try:
+        lines = [b"%b" % dumps(doc, _hook, _OPTIONS) for doc in docs]
+    except orjson.JSONEncodeError:
+        return None
+    if b"null" in b"".join(lines):  # which is what orjson makes of NaN and infinity too
+        for raw, doc, line in zip(raws, docs, lines, strict=True):
+            if b"null" in line and not bson_codec.is_plain(raw, doc):
+                return None
+    return docs, lines
+
+
 # Reading
 
 

@@ -175,20 +175,34 @@ def _compile_find(
     if "i" in options:
         pattern = pattern.translate(_TURKISH)
     limited = _compile_limited(pattern, options)
-    count = repetitions(pattern, options)
-    if len(pattern) > _SHORT_PATTERN or count is None or count >= len(_SHORT_TEXTS):
+    found = _compile_quick(pattern, options)
+    if found is None:
         return limited
-    longest = _SHORT_TEXTS[count]
-    flags = re.IGNORECASE if "i" in options else re.NOFLAG
-    try:
-        quick = _searcher(re.compile(translate(pattern, options), flags))
-    except (re.error, RecursionError):
-        return limited
+    quick, longest = _searcher(found[0]), found[1]
 
     def find(text: str, start: int) -> Match | None:
         return quick(text, start) if len(text) <= longest else limited(text, start)
 
     return find
+
+
+def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | None:
+    """Return a plain pattern for the engine without a time limit, and the longest text for it."""
+    count = repetitions(pattern, options)
+    if len(pattern) > _SHORT_PATTERN or count is None or count >= len(_SHORT_TEXTS):
+        return None
+    flags = re.IGNORECASE if "i" in options else re.NOFLAG
+    try:
+        return re.compile(translate(pattern, options), flags), _SHORT_TEXTS[count]
+    except (re.error, RecursionError):
+        return None
+
+
+@lru_cache(maxsize=_CACHED_PATTERNS)
+def quick_search(pattern: str, options: str) -> tuple[Callable[[str], Any], int]:
+    """Return a search without a frame of Python, and for ASCII texts up to which length it is."""
+    found = _compile_quick(pattern, options) if pattern.isascii() else None
+    return (bool, -1) if found is None else (found[0].search, found[1])
 
 
 def _searcher(compiled: re.Pattern[str]) -> Callable[[str, int], Match | None]:

@@ -31,6 +31,8 @@ class Counters:
         errors: Errors that clients were told, by code.
         keys: Index keys that queries looked at.
         docs: Documents that they looked at.
+        express: Requests that were answered by a precedent.
+        busy: When the process was last looked at, its processor time then, and its share of a core.
 
     """
 
@@ -41,7 +43,8 @@ class Counters:
         self.statements: Counter[str] = Counter()
         self.documents: Counter[str] = Counter()
         self.errors: Counter[int] = Counter()
-        self.keys = self.docs = 0
+        self.keys = self.docs = self.express = 0
+        self.busy = (0.0, 0.0, 0.0)
 
     def inserted(self, tried: int, count: int) -> None:
         """Count the documents that an insert came to, and those that it inserted."""

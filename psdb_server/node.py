@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -21,9 +22,10 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.namespaces import check_database_name
 from psdb_base.session_id import SessionId
+from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query import steps
-from psdb_server import exhaust, fail_command, replies, verbosity
+from psdb_server import exhaust, fail_command, precedents, replies, verbosity
 from psdb_server.access.accounts import Accounts
 from psdb_server.access.time_proofs import TimeProofs
 from psdb_server.command import (
@@ -40,6 +42,7 @@ from psdb_server.labels import ORDERED_CHANGE_CODES, STATE_CHANGE_CODES, labelle
 from psdb_server.operations import Operation, Operations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
 from psdb_server.parsing import KnownBodies, parse
+from psdb_server.precedents import Precedent
 from psdb_server.road import Road
 from psdb_server.sessions import LogicalSessions
 from psdb_wire.connection import Connection, Handler, Stream
@@ -216,7 +219,20 @@ class Node:
     @property
     def handler(self) -> Handler:
         """What a server of sockets calls with each message; a role may have a shorter way."""
-        return self.handle
+        return partial(precedents.handle, self)
+
+    def express(
+        self, connection: Connection, message: Message, known: Precedent,  # noqa: ARG002
+        routed: Routed | None,  # noqa: ARG002
+    ) -> bytes | Awaitable[bytes | None] | None:
+        """Answer a request that has a precedent, and relies on `routed`; None: take the road."""
+        if known.name != "ping" or self.slow_ms <= 0 or self.log.wants(1):
+            return None
+        if not self.sessions.renew(known.lsid):
+            return None
+        self.operations.counters.begun["ping"] += 1
+        body = replies.close_body(replies.OK_ELEMENT + self.reply_times())
+        return build_op_msg(message.request_id, message.request_id, body)
 
     async def handle(
         self, connection: Connection, message: Message

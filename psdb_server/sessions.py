@@ -30,6 +30,14 @@ class LogicalSessions:
             )
         self.last_use[lsid] = self._clock.monotonic()
 
+    def renew(self, lsid: SessionId | None) -> bool:
+        """Note a use of a session, if there is one; False for one that has to be admitted first."""
+        if lsid is not None:
+            if lsid not in self.last_use:
+                return False
+            self.last_use[lsid] = self._clock.monotonic()
+        return True
+
     def note(self, lsid: SessionId) -> None:
         """Note a use that another node of this process has admitted."""
         self.last_use[lsid] = self._clock.monotonic()

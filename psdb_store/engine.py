@@ -39,6 +39,7 @@ from psdb_store.log.raft_log import RaftLog
 from psdb_store.options import StoreOptions
 from psdb_store.records import record
 from psdb_store.records.collection import Collection
+from psdb_store.records.excerpts import Excerpts
 from psdb_store.records.view import View
 from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.open import OpenTransactions
@@ -131,6 +132,7 @@ class Engine:
         try:
             with collector.paused():
                 record.HOT.limit(min(record.CACHE_BYTES, options.cache_bytes // 8))
+                Excerpts.bytes_max = options.cache_bytes // 8
                 found = await recover(world, dbpath, clock, options)
                 engine = cls(world, dbpath, clock, options, found, release)
                 await engine._begin()

@@ -6,6 +6,8 @@ A unit lives within one turn of the loop: no `await` may come between `Engine.un
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from psdb_base.bson_codec import decode, encode, is_plain
@@ -54,7 +56,8 @@ class WriteUnit:
     # -- effects -------------------------------------------------------------------------------
 
     def insert(
-        self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False
+        self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False,
+        line: bytes | None = None,
     ) -> Record:
         """Insert a document, which has an `_id`.
 
@@ -63,6 +66,7 @@ class WriteUnit:
             raw: Its BSON.
             doc: What `raw` decodes to, when the caller has it.
             upsert: It is what an update makes that has found nothing.
+            line: Its JSON, when the caller has it.
 
         Raises:
             MongoError: 11000 with keyPattern and keyValue, 171, 16766: the unit stays as it was.
@@ -81,7 +85,7 @@ class WriteUnit:
             claims.check_keys(c.indexes["_id_"], (id_key,), self._by)
             for index, keys, _ in planned or ():
                 claims.check_keys(index, keys, self._by)
-        line = document_line(raw, doc)
+        line = line or document_line(raw, doc)
         record = Record(rid, raw, self._at, plain=not line.startswith(EXACT_PREFIX))
         c.put(record, id_key, line)
         if planned is not None:
@@ -97,6 +101,30 @@ class WriteUnit:
         if c.is_capped:
             self._evict(c, rid)
         return record
+
+    def insert_all(
+        self, c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes]
+    ) -> bool:
+        """Insert plain documents, given with their JSON: all, or none when `insert` refuses one."""
+        self._check(c)
+        if c.secondary or c.options or c.claims is not None or self._shard_key(c) is not None:
+            mark = self.savepoint()
+            try:
+                for raw, doc, line in zip(raws, docs, lines, strict=True):
+                    self.insert(c, raw, doc, line=line)
+            except MongoError:
+                self.rollback_to(mark)
+                return False
+            return True
+        rids = list(range(c.next_rid, c.next_rid + len(raws)))
+        ids = dict(zip([key(doc["_id"]) for doc in docs], rids, strict=True))
+        if len(ids) < len(rids) or not c.ids.keys().isdisjoint(ids):
+            return False
+        records = list(map(Record, rids, raws, repeat(self._at)))
+        c.extend(ids, records, lines, sum(map(len, raws)))
+        self._applied += zip(repeat(c), records, repeat(None))
+        self._effects += map(b'%b%d,"o":%b}'.__mod__, zip(repeat(c.log_insert), rids, lines))
+        return True
 
     def update(
         self,
@@ -214,6 +242,10 @@ class WriteUnit:
     def statement(self, stmt_id: int, result: Document) -> None:
         """Note the result of one statement of a retryable write."""
         self._statements[stmt_id] = result
+
+    def statements(self, stmt_ids: Iterable[int], result: Document) -> None:
+        """Note the same result of several statements."""
+        self._statements.update(dict.fromkeys(stmt_ids, result))
 
     @property
     def effects(self) -> list[bytes]:

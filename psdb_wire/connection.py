@@ -39,6 +39,7 @@ class Connection:
         own_address: The address that the client has connected to.
         account: What the user who has logged in may do, None where nobody has.
         login: A login under way.
+        precedents, unprecedented: Its commands that others may follow, and how many followed none.
         certificate: What the client has shown, once it was checked; None without one.
 
     """
@@ -48,6 +49,8 @@ class Connection:
     own_address = ""
     account: Any = None
     login: Any = None
+    precedents: tuple[Any, ...] = ()
+    unprecedented = 0
 
     def __init__(self, connection_id: int, peer: tuple[str, int] = ("", 0)) -> None:
         self.id = connection_id

@@ -41,14 +41,14 @@ class HybridClock:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._number = 0  # seconds and increment as one number: they compare, and cost little
+        self.number = 0  # seconds and increment as one number: they compare, and cost little
         self._now: Timestamp | None = Timestamp(0, 0)
 
     @property
     def now(self) -> Timestamp:
         """The latest time given out or observed; `Timestamp(0, 0)` before the first."""
         if self._now is None:
-            self._now = time_of(self._number)
+            self._now = time_of(self.number)
         return self._now
 
     def tick(self) -> Timestamp:
@@ -63,7 +63,7 @@ class HybridClock:
 
         """
         wall = self._clock.now_ms() // 1000
-        seconds, increment = self._number >> 32, self._number & _INCREMENT_MASK
+        seconds, increment = self.number >> 32, self.number & _INCREMENT_MASK
         if wall > seconds:
             seconds, increment = wall, 1
         elif increment < _INCREMENT_MAX:
@@ -80,8 +80,8 @@ class HybridClock:
     def advance(self, number: int) -> Timestamp:
         """Give out the time that `next` told; later ones may have been given out since."""
         time = Timestamp(number >> 32, number & _INCREMENT_MASK)
-        if number > self._number:
-            self._number, self._now = number, time
+        if number > self.number:
+            self.number, self._now = number, time
         return time
 
     def observe(self, remote: Timestamp) -> None:
@@ -96,7 +96,7 @@ class HybridClock:
 
     def observe_number(self, remote: int) -> None:
         """Take note of another node's time, given as its eight bytes are: as `observe`."""
-        if remote <= self._number:
+        if remote <= self.number:
             return
         wall = self._clock.now_ms() // 1000
         if remote >> 32 > wall + AHEAD_SECONDS_MAX:
@@ -107,10 +107,10 @@ class HybridClock:
             )
         if remote & _INCREMENT_MASK > _INCREMENT_MAX:
             raise MongoError(Code.BAD_VALUE, "cluster time cannot be advanced beyond its maximum")
-        self._number, self._now = remote, None
+        self.number, self._now = remote, None
 
     def restore(self, own: Timestamp) -> None:
         """Take note of a time of the node's own log, however far ahead of the wall clock it is."""
         number = number_of(own)
-        if number > self._number:
-            self._number, self._now = number, own
+        if number > self.number:
+            self.number, self._now = number, own

@@ -8,7 +8,7 @@ Commands about the router itself run here, those about the whole cluster ask eve
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from bson.binary import Binary
@@ -22,16 +22,18 @@ from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalogue.chunk_map import ChunkMap
-from psdb_router.catalogue.routing_table import RoutingTable
+from psdb_router.catalogue.routing_table import RoutingTable, Target
 from psdb_router.commands.direct import direct_routes, hand_over, may, shard_here
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.reads.cursor_owners import CursorOwners
-from psdb_router.servers.shards import Shard
+from psdb_router.servers.requests import ARRAYS
+from psdb_router.servers.shards import LocalShard, Shard
 from psdb_router.transactions.road import as_part, is_statement
 from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_server.command import Command, Request
 from psdb_server.node import Node
+from psdb_server.precedents import Precedent
 from psdb_server.replies import read_cluster_time, read_cursor
 from psdb_server.road import Layer, Road, Run
 from psdb_wire.connection import Connection, Stream
@@ -103,6 +105,31 @@ class Router(Node):
                 if reply is not None:
                     return reply
         return await super().answer(connection, message, body)
+
+    def express(
+        self, connection: Connection, message: Message, known: Precedent, routed: Routed | None
+    ) -> bytes | Awaitable[bytes | None] | None:
+        """Offer a request that has a precedent to the shard of this process that it is for."""
+        name = known.name
+        if name == "ping":
+            return super().express(connection, message, known, routed)
+        target = self.routing.known(known.db, known.target)
+        if type(target) is not Target or type(target.channel) is not LocalShard:
+            return None
+        shard, now = target.channel.node, self.world.clock.monotonic
+        if shard is None or shard.fail_points.active or self.sampler.analyzers:
+            return None
+        started = now()
+        reply = shard.express(connection, message, known, target.routed)
+        if reply is not None:
+            counters = self.operations.counters
+            counters.begun[name] += 1
+            counters.micros[name] += int((now() - started) * 1_000_000)
+            if name in ARRAYS:
+                counters.statements[name] += 1
+            if known.lsid is not None:
+                self.sessions.last_use[known.lsid] = started
+        return reply
 
     def compose(self, road: Road, in_transactions: Road | None = None) -> None:
         """Take this road from now on, and see which commands need none of it."""

@@ -8,7 +8,7 @@ answer rests on what may be undone.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakValueDictionary
@@ -20,13 +20,16 @@ from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import PROFILING_MODES, SESSION_IDLE_MINUTES
 from psdb_base.session_id import SessionId
+from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_server.access.ownership import roles_of
 from psdb_server.command import CommandTable, Reply, Request
 from psdb_server.node import Node
 from psdb_server.operations import Operation
+from psdb_server.precedents import Precedent
 from psdb_server.write_concerns import parse_write_concern
+from psdb_shardsvr import express
 from psdb_shardsvr.access.store import AccountStore
 from psdb_shardsvr.catalogue import compatibility
 from psdb_shardsvr.catalogue.settings import Settings, default_concern
@@ -51,8 +54,9 @@ from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
-from psdb_wire.connection import Handler
+from psdb_wire.connection import Connection, Handler
 from psdb_wire.connectors import Peer
+from psdb_wire.frames import Message
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
@@ -122,10 +126,10 @@ class Member(Node):
         self._changes: list[asyncio.Task[Any]] = []
         self.engine: Engine
         self.change_feed: Feed | None = None
-        self._steps = MemberSteps(self)
+        self.steps = MemberSteps(self)
         self.transactions = Transactions(self)
         self.history = History(self)
-        self.compose(self._steps.road(), self._steps.road_in_transactions())
+        self.compose(self.steps.road(), self.steps.road_in_transactions())
 
     def check_database(self, name: str) -> None:
         """Take the name of a database that is there: earlier versions made some without a name."""
@@ -135,7 +139,17 @@ class Member(Node):
     @property
     def handler(self) -> Handler:
         """Messages between members, which want no answer, do not go the way of commands."""
-        return self.handle if self.replica_set is None else self.replica_set.transport.handle
+        return super().handler if self.replica_set is None else self.replica_set.transport.handle
+
+    def express(
+        self, connection: Connection, message: Message, known: Precedent, routed: Routed | None
+    ) -> bytes | Awaitable[bytes | None] | None:
+        """Answer a request that has a precedent; see `psdb_shardsvr.express`."""
+        if self.profiler.active:
+            return None
+        if known.name == "ping":
+            return super().express(connection, message, known, routed)
+        return express.answer(self, connection, message, known, routed)
 
     async def start(self) -> None:
         """Open the engine (recovering from its files) and begin background work."""
@@ -221,6 +235,9 @@ class Member(Node):
         await super().reap()
         self.engine.versions.collect(self.world.clock.now_ms())
         self.history.tidy()
+        for collection in self.engine.catalogue.all():
+            if collection.excerpts is not None:
+                await collection.excerpts.tidy(collection.count)
         self.backups.expire(self.world.clock.monotonic())
         horizon_ms = self._awake.horizon_ms()
         if horizon_ms is None or self.fsync_lock.locks or not self.is_primary:
@@ -274,7 +291,7 @@ class Member(Node):
         self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
     ) -> Reply:
         """Run what writes within a command that else reads, as a write; see `MemberSteps`."""
-        return await self._steps.write_through(request, run)
+        return await self.steps.write_through(request, run)
 
     def write_concern(self, request: Request) -> Document:
         """Return the write concern of a command, the cluster's default where it names none."""

@@ -97,7 +97,7 @@ class MemberSteps:
 
     def __init__(self, member: Member) -> None:
         self._member = member
-        self._turns = SessionTurns()
+        self.turns = SessionTurns()
         self._writer: Connection | None = None
 
     def road(self) -> Road:
@@ -125,7 +125,7 @@ class MemberSteps:
         """Put those of a transaction's statements in their order; see `transactions.road`."""
         is_member = self._member.replica_set is not None
         primary = (Admission("primary", require_primary),) if is_member else ()
-        steps = StatementSteps(self._member, self._turns)
+        steps = StatementSteps(self._member, self.turns)
         return Road(
             (
                 Admission("members", steps.check_member),
@@ -148,7 +148,7 @@ class MemberSteps:
     def _primary(self, request: Request) -> Awaitable[None] | None:
         replica_set = self._member.replica_set
         assert replica_set is not None
-        return None if replica_set.admits(request) else replica_set.admit(request)
+        return None if replica_set.admits(request.db) else replica_set.admit(request)
 
     def _read_time(self, request: Request) -> Awaitable[None] | None:
         concern = request.generic.read_concern
@@ -227,6 +227,11 @@ class MemberSteps:
 
         return read
 
+    def writes_alone(self, connection: Connection) -> bool:
+        """Note who writes; tell whether the write before was of the same connection."""
+        before, self._writer = self._writer, connection
+        return before is connection
+
     def _settled(self, run: Run) -> Run:
         member = self._member
         replica_set = member.replica_set
@@ -234,8 +239,7 @@ class MemberSteps:
             return lambda request: replicated.execute(member, replica_set, request, run)
 
         async def settled(request: Request) -> Reply:
-            lone = request.connection is self._writer
-            self._writer = request.connection
+            lone = self.writes_alone(request.connection)
             try:
                 reply: Reply = await run(request)
             except MongoError:
@@ -263,7 +267,7 @@ class MemberSteps:
         return entered
 
     def _in_turn(self, run: Run) -> Run:
-        turns = self._turns
+        turns = self.turns
 
         async def in_turn(request: Request) -> Reply:
             lsid = request.generic.lsid

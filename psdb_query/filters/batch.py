@@ -41,6 +41,8 @@ def compile_batch(node: tree.Node, match: Match, ctx: CompileContext) -> Batch:
             return _NUMBER[node.op](node.path, value, match)
         if kind is str and ctx.collation is None:
             return _STRING[node.op](node.path, node.value, match)
+    if isinstance(node, tree.Regex) and "." not in node.path:
+        return _pattern_in(node, match)
     if isinstance(node, tree.In) and "." not in node.path and ctx.collation is None:
         kinds = {value.__class__ for value in node.values}
         if kinds == {str} and not node.regexes:
@@ -57,6 +59,26 @@ def _conjunction(scans: list[Batch]) -> Batch:
         for next_scan in scans:
             docs = next_scan(docs, env)
         return docs
+
+    return scan
+
+
+def _pattern_in(node: tree.Regex, match: Match) -> Batch:
+    from psdb_query.regex_engine import quick_search
+
+    name, (search, longest) = node.path, quick_search(node.pattern, node.options)
+
+    def scan(docs: list[Any], env: Env) -> list[Any]:
+        return [
+            doc
+            for doc in docs
+            if (
+                search(value)
+                if (value := doc.get(name)).__class__ is str and len(value) <= longest
+                and value.isascii()
+                else match(doc, env)
+            )
+        ]
 
     return scan
 

@@ -84,6 +84,24 @@ def _connections(node: Node) -> Document:
     }
 
 
+def _load(node: Node) -> Document:
+    """Tell whether this process, which has one core, is the limit: since the last look at it."""
+    counters, used = node.operations.counters, process_info.resources()
+    now = node.world.clock.monotonic() - node.started
+    seconds = (used["user_time_us"] + used["system_time_us"]) / 1_000_000
+    then, before, share = counters.busy
+    if now - then >= 1:
+        share = min(1.0, (seconds - before) / (now - then))
+        counters.busy = now, seconds, share
+    return {
+        "coreShare": round(share, 2), "processIsTheLimit": share >= _BUSY_SHARE,
+        "expressRequests": Int64(counters.express),
+    }
+
+
+_BUSY_SHARE = 0.9
+
+
 def _global_lock(node: Node) -> Document:
     """Tell how many operations run, and how many of them wait for a lock, as `mongostat` shows."""
     uptime = node.world.clock.monotonic() - node.started
@@ -182,6 +200,7 @@ _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "connections": _connections,
     "extra_info": lambda _node: process_info.resources(),
     "globalLock": _global_lock,
+    "load": _load,
     "locks": lambda _node: {},
     "logicalSessionRecordCache": _sessions,
     "mem": lambda _node: process_info.memory(),

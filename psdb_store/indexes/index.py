@@ -12,7 +12,6 @@ from itertools import islice
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
-from BTrees.OOBTree import OOTreeSet
 
 from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
@@ -98,7 +97,7 @@ class Index:
         self._masks: list[int] = [0] * len(spec["key"])
         self._make_keys = make_keys
         self._rests_on = _rests_on(spec, kind, partial)
-        self._tree: Any = OOTreeSet()
+        self._tree: Any = None
         self._count = 0
         self._bytes = 0
         self.describe(spec)
@@ -280,8 +279,9 @@ class Index:
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Enter a record under keys; what is there already stays."""
         tail = rid.to_bytes(_RID_BYTES, "big")
+        tree = self._ordered()
         for key in keys:
-            if self._tree.add(key + tail):
+            if tree.add(key + tail):
                 self._count += 1
                 self._bytes += len(key) + _RID_BYTES
 
@@ -290,7 +290,7 @@ class Index:
         tail = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
             try:
-                self._tree.remove(key + tail)
+                self._ordered().remove(key + tail)
             except KeyError:
                 continue
             self._count -= 1
@@ -299,8 +299,8 @@ class Index:
     def fill(self, entries: list[bytes]) -> None:
         """Replace all entries at once (key and rid joined, in any order)."""
         entries.sort()
-        self._tree = OOTreeSet(entries)
-        self._count = len(self._tree)
+        self._tree = _new_tree(entries) if entries else None
+        self._count = len(self._tree or ())
         self._bytes = sum(map(len, entries))
 
     def entries(self) -> Iterator[bytes]:
@@ -312,6 +312,8 @@ class Index:
         return key + rid.to_bytes(_RID_BYTES, "big") in self._ordered()
 
     def _ordered(self) -> Any:
+        if self._tree is None:
+            self._tree = _new_tree([])
         return self._tree
 
 
@@ -330,7 +332,6 @@ class IdIndex(Index):
         super().__init__(spec, "btree", make_keys, collation=collation, since_ms=since_ms)
         self.unique = True
         self._ids = ids
-        self._tree = None
 
     @property
     def is_built(self) -> bool:
@@ -366,7 +367,7 @@ class IdIndex(Index):
     def _ordered(self) -> Any:
         if self._tree is None:
             self.fill([key + rid.to_bytes(_RID_BYTES, "big") for key, rid in self._ids.items()])
-        return self._tree
+        return super()._ordered()
 
 
 def duplicate_key_error(
@@ -422,3 +423,9 @@ def _first_value(doc: Any, path: str) -> Any:
     return value
 
 
+
+
+def _new_tree(entries: list[bytes]) -> Any:
+    from BTrees.OOBTree import OOTreeSet  # a fifth of a start, so servers load it after theirs
+
+    return OOTreeSet(entries)

@@ -28,6 +28,8 @@ def key_line(pattern: KeyPattern | None, doc: Document) -> bytes:
         identifier = doc.get("_id")
         if type(identifier) is ObjectId:
             return b'{"_id":{"$oid":"%b"}}' % identifier.binary.hex().encode()
+        if type(identifier) is int and -(2**31) <= identifier < 2**31:
+            return b'{"_id":%d}' % identifier
         document_key = {"_id": doc["_id"]} if "_id" in doc else {}
     else:
         document_key = pattern.document_key(doc)

@@ -21,7 +21,8 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.record import Record
+from psdb_store.records.excerpts import Excerpts
+from psdb_store.records.record import HOT, Record, documents_of
 
 if TYPE_CHECKING:
     from psdb_store.transactions.claims import Claims
@@ -49,6 +50,7 @@ class Collection:
         data_size_bytes: Sum of the documents' BSON.
         rewrite: The next checkpoint writes its data file anew, however little garbage is in it.
         claims: What open transactions keep others from changing, None where that is nothing.
+        excerpts: What scans have decoded of it, once it is large.
         scans: How often a plan looked at all documents (the planner counts).
         usage: What the server counts about its use under its present name.
         is_timeseries, is_clustered: From the options that never change.
@@ -78,6 +80,7 @@ class Collection:
         self.claims: Claims | None = None
         self.count = 0
         self.data_size_bytes = 0
+        self.excerpts: Excerpts | None = None
         self.rewrite = False
         self.scans = 0
         self.next_rid = 1
@@ -172,7 +175,7 @@ class Collection:
             # Where the oldest go first, as in capped collections, the front is full of holes.
             after = self._first_rid - 1
         for rids in self.rid_slices(after, limit, reverse=reverse):
-            found += [records[rid] for rid in rids if rid in records]
+            found += filter(None, map(records.get, rids))
             if len(found) >= limit:
                 found = found[:limit]
                 break
@@ -193,6 +196,14 @@ class Collection:
         data = self.data
         if data is not None and data.home.cold:
             data.home.read_back_all(records)
+
+    def decoded(self, records: list[Record], paths: frozenset[str] | None) -> list[Document]:
+        """Return documents for one who reads only these paths of them; None and "" are all."""
+        if self.data_size_bytes <= HOT.bytes_max or paths is None or "" in paths:
+            return documents_of(records)
+        if self.excerpts is None:
+            self.excerpts = Excerpts()
+        return self.excerpts.of(records, paths)
 
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""
@@ -239,6 +250,24 @@ class Collection:
         self.dirty[rid] = unsaved
         self.count += 1
         self.data_size_bytes += len(record.raw)
+
+    def extend(
+        self, ids: dict[bytes, int], records: list[Record], lines: list[bytes], size: int
+    ) -> None:
+        """Enter records with the next numbers, as `put` would one by one."""
+        rids = ids.values()
+        self._order.extend(rids)
+        self.records.update(zip(rids, records, strict=True))
+        self.dirty.update(zip(rids, lines, strict=True))
+        self.ids.update(ids)
+        index = self.id_index
+        if index is not None and index.is_built:
+            for id_key, rid in ids.items():
+                index.add((id_key,), rid)
+        self._first_rid = min(self._first_rid, self.next_rid)
+        self.next_rid += len(records)
+        self.count += len(records)
+        self.data_size_bytes += size
 
     def replace(self, record: Record, old: Record) -> None:
         """Put another version in a record's place."""

@@ -80,6 +80,11 @@ class Record:
         return f"{type(self).__name__}(rid={self.rid}, at={self.at})"
 
 
+def documents_of(records: list[Record]) -> list[Document]:
+    """Return the decoded documents, without a call for those that are at hand."""
+    return [doc if type(doc := one.doc) is dict else one.document() for one in records]
+
+
 class ColdRecord(Record):
     """A record whose bytes are in its data file only; asking for them makes it a `Record`."""
 
@@ -106,22 +111,22 @@ class ColdRecord(Record):
 class HotDocuments:
     """Which records hold their decoded document: first in, first out, bounded by raw bytes."""
 
-    __slots__ = ("_bytes", "_bytes_max", "_records")
+    __slots__ = ("_bytes", "_records", "bytes_max")
 
     def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
+        self.bytes_max = bytes_max
         self._bytes = 0
         self._records: deque[Record] = deque()
 
     def limit(self, bytes_max: int) -> None:
         """Keep no more than so many bytes from the next on."""
-        self._bytes_max = bytes_max
+        self.bytes_max = bytes_max
 
     def keep(self, record: Record) -> None:
         """Note that a record now holds its document; let the oldest go when it is too much."""
         self._records.append(record)
         self._bytes += len(record.raw)
-        while self._bytes > self._bytes_max:
+        while self._bytes > self.bytes_max:
             oldest = self._records.popleft()
             oldest.doc = None
             self._bytes -= len(oldest.raw)

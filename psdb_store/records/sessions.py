@@ -138,8 +138,16 @@ def add_run(runs: list[Run], run: Run) -> None:
 def pack_statements(statements: dict[int, Document]) -> list[Run]:
     """Join results by statement id into runs."""
     runs: list[Run] = []
+    first = last = 0
+    same: Document | None = None
     for number, result in statements.items():
-        add_run(runs, (number, number, encode(result)))
+        if result is not same or number != last + 1:
+            if same is not None:
+                add_run(runs, (first, last, encode(same)))
+            first, same = number, result
+        last = number
+    if same is not None:
+        add_run(runs, (first, last, encode(same)))
     return runs
 
 

@@ -79,7 +79,7 @@ def shard_here(
     target = router.routing.known(db, name)
     if type(target) is not Target or type(target.channel) is not LocalShard:
         return None
-    return None if target.channel.answer is None else target
+    return None if target.channel.node is None else target
 
 
 async def hand_over(
@@ -94,7 +94,7 @@ async def hand_over(
     operations = router.operations
     operations.pass_on(connection, route.name, message)
     try:
-        answer = target.channel.answer  # type: ignore[attr-defined]
+        answer = target.channel.node.answer  # type: ignore[attr-defined]
         reply: bytes | None = await answer(connection, message, body)
     except asyncio.CancelledError:
         op = operations.passed_on(connection)

@@ -13,6 +13,7 @@ from psdb_base.values import Document
 from psdb_router.servers.lanes import Lanes
 from psdb_router.servers.requests import as_forwarded
 from psdb_server.access import client_login
+from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel, run_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
@@ -161,16 +162,16 @@ class LocalShard(OneServer):
     """A shard in this process: messages are handed over as they are, already taken apart.
 
     Attributes:
-        answer: Answers a message whose body is decoded; None where only the handler does.
+        node: The shard, which takes messages that are decoded already; None: only the handler does.
 
     """
 
     def __init__(
         self, handler: Callable[[Connection, Message], Awaitable[Any]],
         next_connection_id: Callable[[], int],
-        answer: Callable[[Connection, Message, Document], Awaitable[Any]] | None = None,
+        node: Node | None = None,
     ) -> None:
-        self.answer = answer
+        self.node = node
         self._handler = handler
         self._channel = LocalChannel(handler, next_connection_id)
 

@@ -38,8 +38,9 @@ def sections(member: Member) -> Document:
             "getmore": Int64(0), "command": Int64(applied.get("c", 0)),
         },
         "storageEngine": {
-            "name": "psdb", "supportsCommittedReads": True, "supportsSnapshotReadConcern": False,
+            "name": "psdb", "supportsCommittedReads": True, "supportsSnapshotReadConcern": True,
             "readOnly": False, "persistent": True, "backupCursorOpen": False,
+            "durability": member.options.get("storage", {}).get("durability", "disk"),
             **member.engine.stats(),
         },
         "transactions": member.transactions.metrics.describe(),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from bson.int64 import Int64
@@ -40,6 +41,7 @@ from psdb_shardsvr.replication.oplog import is_log
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import documents_of
 from psdb_store.records.states import State
 
 T = TypeVar("T")
@@ -209,6 +211,7 @@ _EMPTY: Final[Document] = {}
 async def scan(
     ports: Ports, execution: Any, *, needs_fields: bool,
     meta: Callable[[Any], dict[str, Any]] | None = None,
+    decoded: Callable[[list[Any]], Batch] = documents_of,
 ) -> AsyncIterator[Batch]:
     """Give the documents of an execution as batches.
 
@@ -222,7 +225,7 @@ async def scan(
             documents = [record.document() for record in records]
             yield MetaBatch(documents, [meta(record) for record in records])
         elif records and needs_fields:
-            yield [record.document() for record in records]
+            yield decoded(records)
         elif records:
             yield [_EMPTY] * len(records)
         if execution.done:
@@ -265,6 +268,7 @@ def run_over(
     source = scan(
         ports, execution, needs_fields=needed is None or bool(needed),
         meta=record_meta(found.plan, execution, found.wanted) if found.wanted else None,
+        decoded=partial(collection.decoded, paths=None if found.near else needed),
     )
     return pipeline.run(source, run, skip_stages=found.done)
 

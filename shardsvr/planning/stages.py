@@ -16,7 +16,8 @@ from psdb_base.values import Document
 from psdb_query.bounds_ranges import KeyRanges
 from psdb_query.context import Env
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.record import Record
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
 
@@ -114,7 +115,7 @@ class CollectionScan(Stage):
         self.works += len(records)
         self.docs_examined += len(records)
         if self._filter is not None:
-            records = self._filter.select(records)
+            records = self._filter.select(records, self._collection.collection)
         self.advanced += len(records)
         return records
 
@@ -139,19 +140,20 @@ class CollectionScan(Stage):
 class Selector:
     """A filter over records: whole batches at once where that is faster."""
 
-    __slots__ = ("_batch", "_env", "matches")
+    __slots__ = ("_batch", "_env", "_paths", "matches")
 
     def __init__(self, filter_: Any, env: Env) -> None:
         self._env = env
+        self._paths = filter_.paths
         self._batch = filter_.batch
         matches = filter_.matches
         self.matches: Callable[[Record], bool] = lambda record: matches(record.document(), env)
 
-    def select(self, records: list[Record]) -> list[Record]:
-        """Return the records whose documents match, in order."""
+    def select(self, records: list[Record], scanned: Collection | None = None) -> list[Record]:
+        """Return the records whose documents match, in order; they may be a part of a scan."""
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
-        docs = [record.document() for record in records]
+        docs = documents_of(records) if scanned is None else scanned.decoded(records, self._paths)
         kept = self._batch(docs, self._env)
         if len(kept) == len(docs):
             return records

@@ -265,7 +265,8 @@ class Sort(Stage):
     def _ordered(self, rows: list[Record]) -> list[Record]:
         if self._sorter.needs_meta:
             return sorted(rows, key=self._key)
-        places = self._sorter.order([row.document() for row in rows], self._env)
+        documents = self._collection.collection.decoded(rows, self._sorter.reads)
+        places = self._sorter.order(documents, self._env)
         return [rows[place] for place in places]
 
     def _order(self) -> list[Record]:

@@ -269,11 +269,11 @@ class ReplicaSet:
 
     # -- commands --------------------------------------------------------------------------------
 
-    def admits(self, request: Request) -> bool:
+    def admits(self, db: str) -> bool:
         """Tell at once whether a command may begin, where that is plain; else `admit` does."""
         driver = self.driver
         return (
-            self.is_primary and request.db != "local"
+            self.is_primary and db != "local"
             and not (driver is not None and driver.core.is_transferring)
         )
 

@@ -20,6 +20,7 @@ from psdb_raft.messages import (
     from_fields,
     to_fields,
 )
+from psdb_server import precedents
 from psdb_server.fields import CHECKS
 from psdb_shardsvr.replication import log_format
 from psdb_shardsvr.replication.links import Parts, Peers, with_binary
@@ -54,7 +55,7 @@ class Transport:
 
     def handle(
         self, connection: Connection, wire_message: WireMessage
-    ) -> Awaitable[Result] | None:
+    ) -> Awaitable[Result] | Result:
         """Answer a message over a socket: those of the core at once, all else as a command.
 
         A set exchanges many times more of them than clients send commands. They want no answer,
@@ -65,7 +66,7 @@ class Transport:
             not wire_message.flags & MORE_TO_COME
             or not wire_message.body.startswith(_RAFT_FIELD, 4)
         ):
-            return member.handle(connection, wire_message)
+            return precedents.handle(member, connection, wire_message)
         if connection.kind is Peer.UNKNOWN and not member.world.cluster_keys:
             # The thread by which a member of an earlier release shows that it lives greets nobody.
             connection.greeted(Peer.SERVER)

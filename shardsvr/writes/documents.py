@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import struct
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from bson.objectid import ObjectId
 from bson.regex import Regex
 
-from psdb_base import bson_codec
+from psdb_base import bson_codec, extjson
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.values import UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
 from psdb_server.empty_timestamps import filled
-from psdb_shardsvr.member import Member
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
 
 _INT32 = struct.Struct("<i")
 _ID_ELEMENT: Final = b"\x07_id\x00"
+_PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
+"""How documents begin whose `_id` is a number, string, binary, ObjectId or date."""
+_EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
 
 
 def check_id(value: Any) -> None:
@@ -91,6 +96,17 @@ def prepare_insert(
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise too_large(len(raw), "object to insert too large")
     return raw, document
+
+
+def as_they_are(raws: list[bytes]) -> tuple[list[Document], list[bytes]] | None:
+    """Return documents and their JSON, if `prepare_insert` would leave all of them alone."""
+    joined = b"".join(raws)
+    if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
+        return None
+    found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX)
+    if found is None or (b"\x11" in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
+        return None
+    return found
 
 
 def too_large(size: int, what: str) -> MongoError:

@@ -17,12 +17,14 @@ from psdb_shardsvr.catalogue.collections import (
     collection_for_write,
     member_of,
 )
+from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, units
 from psdb_shardsvr.writes.write_timeout import waiting
-from psdb_shardsvr.writes.writer import Writer
+from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.claims import ClaimedError
+from psdb_store.unit import WriteUnit
 
 _OF_EACH: Final = frozenset(
     {int(Code.COLLECTION_UUID_MISMATCH), int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW)}
@@ -103,6 +105,8 @@ class InsertRun:
         scope.check()
         owned = scope.ownership
         with writer.unit() as unit:
+            if env is None and self._at_once(unit, collection, raws[position:end], owned):
+                position = end
             while position < end and size < units.BYTES_MAX:
                 raw = raws[position]
                 size += len(raw)
@@ -133,6 +137,27 @@ class InsertRun:
                     break
             writer.commit(unit)
         return position, stop
+
+    def _at_once(
+        self, unit: Unit, collection: Collection, raws: list[bytes], owned: Ownership | None
+    ) -> bool:
+        """Insert the next documents as a batch; False, with nothing done, when one needs a look."""
+        numbers = self.writer.fresh_numbers(self.first + self.done, len(raws))
+        if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
+            return False
+        if len(raws) == 1 or sum(map(len, raws)) > units.BYTES_MAX:
+            return False
+        found = documents.as_they_are(raws)
+        try:
+            if found is None or not (owned is None or all(map(owned.owns, found[0]))):
+                return False
+        except MongoError:
+            return False
+        if not unit.insert_all(collection, raws, *found):
+            return False
+        unit.statements(numbers, {"n": 1})
+        self.count += len(raws)
+        return True
 
 
 def not_owned(ns: str) -> MongoError:

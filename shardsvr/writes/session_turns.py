@@ -18,6 +18,9 @@ class SessionTurns:
     def __init__(self) -> None:
         self._waiting: dict[SessionId, deque[asyncio.Future[None]]] = {}
 
+    def __contains__(self, lsid: SessionId) -> bool:
+        return lsid in self._waiting
+
     async def take(self, lsid: SessionId) -> None:
         """Wait for the session's turn; `release` must follow, unless this is cancelled."""
         waiting = self._waiting.get(lsid)

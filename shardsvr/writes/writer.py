@@ -13,6 +13,7 @@ decided once, where the command begins:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TypeAlias
 
 from bson.binary import Binary
@@ -59,6 +60,10 @@ class Writer:
 
     def record(self, unit: Unit, index: int, result: Document) -> None:
         """Put a statement's result beside its effects."""
+
+    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:  # noqa: ARG002
+        """Return the ids to note some statements under; None when each has to be looked at."""
+        return ()
 
     def commit(self, unit: Unit) -> None:
         """End a unit."""
@@ -120,6 +125,13 @@ class RetryableWriter(Writer):
         """Put a statement's result into the entry that holds its effects."""
         unit.statement(self._number(index), result)
         self._fresh = True
+
+    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:
+        """Return the ids of some statements, unless the command was sent before."""
+        numbers = range(first + count) if self._numbers is None else self._numbers
+        if self._history or len(numbers) < first + count or self._request.node.fail_points.active:
+            return None
+        return numbers[first : first + count]
 
     def commit(self, unit: Unit) -> None:
         """Append the unit's entry, with the session."""

@@ -135,3 +135,15 @@ def test_a_reader_gets_no_more_by_other_words(guarded: Server, users, db, comman
         root.admin.command("createUser", "reader", pwd="p", roles=roles)
     with logged_in(guarded, "reader") as reader:
         assert code_of(lambda: reader[db].command(command)) == 13
+
+
+def test_a_precedent_ends_with_its_right(guarded: Server, users) -> None:
+    root, roles = users[0], [{"role": "read", "db": "x"}]
+    root.admin.command("createUser", "often", pwd="p", roles=roles)
+    with logged_in(guarded, "often") as often:
+        before = root.admin.command("serverStatus")["load"]["expressRequests"]
+        assert [often.x.things.find_one(n)["_id"] for n in range(20)] == list(range(20))
+        assert root.admin.command("serverStatus")["load"]["expressRequests"] > before
+        root.admin.command("revokeRolesFromUser", "often", roles=roles)
+        for _ in range(20):
+            assert code_of(lambda: often.x.things.find_one(1)) == 13

@@ -79,6 +79,8 @@ BOUNDED = {
     "KnownBodies._known": "512 bodies of small reads",
     "KnownBody.parsed": "as KnownBodies._known",
     "Operation": "the one that set a timer, which has its context",
+    "Precedent": "16 requests of each open connection",
+    "Precedent.body": "as Precedent",
     "Record.doc": "as Collection.dirty",
     "Versions._admitted": "what 10,000 unsharded collections rest on",
     "psdb_base.namespaces._KNOWN_GOOD": "1024 legal names",

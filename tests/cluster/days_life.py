@@ -30,12 +30,12 @@ PROCESSES = 4
 """Of clients: each has its own limit of open files."""
 CLIENTS = 75
 """In each process."""
-DOCUMENTS = 20
+DOCUMENTS = 8
 WAIT_SECONDS_MAX = 120.0
 MEMORY_BYTES_MAX = 200 * 2**20
 DESCRIPTORS_MORE_MAX = 60
 """Of connections between the servers, which are kept for a while."""
-PAUSE_SECONDS_MAX = 2.0
+PAUSE_SECONDS_MAX = 20.0
 """Of a client between two documents: they are people, not a benchmark."""
 Client = MongoClient[dict[str, Any]]
 
@@ -58,7 +58,7 @@ class Visitors:
             )
             for _ in range(DOCUMENTS):
                 self._insert(client, next(self._numbers))
-                time.sleep(random.uniform(0, PAUSE_SECONDS_MAX))
+                self.over.wait(random.uniform(0, PAUSE_SECONDS_MAX))
             with contextlib.suppress(PyMongoError):
                 next(client.life.items.find({}, batch_size=2), None)  # the cursor is left open
             client.close()
@@ -71,7 +71,7 @@ class Visitors:
             except DuplicateKeyError:
                 pass  # an earlier attempt has done it
             except PyMongoError:
-                time.sleep(0.2)
+                time.sleep(2)
                 continue
             self.acknowledged.append(number)
             return

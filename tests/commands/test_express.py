@@ -1,0 +1,146 @@
+"""Requests with a precedent, and batches, end as those do that take the road one by one."""
+
+from __future__ import annotations
+
+import random
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import bson
+import pytest
+from bson import Binary, Decimal128, Int64, Timestamp
+from pymongo import MongoClient
+from pymongo.errors import BulkWriteError
+
+from psdb.testing import ReplicaSet
+from servers import RawClient, Server
+from sharding.writers import code_of, wait_until
+
+IDS = [0, 1, Int64(1), 1.0, True, "a", "longer", None, [1], {"$gt": 0}, {"a": 1}, 2, 3, 4]
+VALUES = [1, "x", [1], {"$a": 1}, None, float("inf"), Decimal128("1.0"), Timestamp(1, 0), "$5"]
+UPDATES = [
+    *({verb: {"v": value}} for verb in ("$set", "$inc", "$max", "$push") for value in VALUES[:5]),
+    *[{"$inc": {"n": 1}}] * 9, {"$set": {"_id": 9}}, {"$set": {"v.$": 1}}, {"$set": {"u": 1}},
+    {"$unset": {"u": 1}}, {"v": 1}, {}, [{"$set": {"v": 2}}], 5,
+]
+
+
+@pytest.fixture(scope="module", params=["one process", "replica set"])
+def client(request, tmp_path_factory):
+    flags = ("--setParameter", "enableTestCommands=1")
+    with (
+        ReplicaSet(1) if request.param == "replica set"
+        else Server.up(tmp_path_factory.mktemp("express") / "data", *flags)
+    ) as server, MongoClient(server.uri) as made:
+        yield made
+
+
+def express_count(client):
+    return client.admin.command("serverStatus")["load"]["expressRequests"]
+
+
+def drawn(rng):
+    query, update = {"_id": rng.choice(IDS)}, rng.choice(UPDATES)
+    more = rng.choice([{}] * 6 + [{"upsert": True}, {"upsert": 0}, {"unknown": 1}])
+    return rng.choice([
+        {"find": "c", "filter": query},
+        {"insert": "c", "documents": [{**query, "v": rng.choice(VALUES)}] * rng.choice([1, 1, 2])},
+        {"update": "c", "updates": [{"q": query, "u": update, **more}]},
+        {"findAndModify": "c", "query": query, "new": rng.random() < 0.5, "update": update, **more},
+        {"delete": "c", "deletes": [{"q": {"_id": rng.randrange(9)}, "limit": 1}]},
+    ])
+
+
+def history(client, extra):
+    """Return the answers to drawn commands, the events of their effects, and what is there."""
+    client.drop_database("same")
+    client.same.c.create_index("u", unique=True, sparse=True)
+    raw, rng, number = RawClient(client.address), random.Random(1), 0
+    sessions, seen = [{"id": Binary.from_uuid(uuid.uuid4())} for _ in range(2)], []
+    with client.same.c.watch() as stream:
+        for _ in range(900):
+            command = {**drawn(rng), "lsid": rng.choice(sessions)}
+            if "find" not in command:
+                command["txnNumber"] = Int64(number := number + 1)
+            if "$gt" in repr(command) and "upsert" in repr(command):
+                continue  # it would draw an _id
+            for _ in range(rng.choice([1, 1, 2])):
+                reply = raw.command({**command, **extra, "$db": "same"})
+                seen.append({k: v for k, v in reply.items() if "Time" not in k})
+        seen += client.same.c.find()
+        client.same.c.drop()
+        seen += [{k: v for k, v in one.items() if "Time" not in k and k != "_id"} for one in stream]
+    raw.close()
+    return [bson.encode(one) for one in seen]
+
+
+def test_the_same_answers_and_effects(client):
+    before = express_count(client)
+    on_the_road = history(client, {"comment": "no precedent has one"})
+    assert express_count(client) == before
+    assert history(client, {}) == on_the_road
+    assert express_count(client) > before + 100
+
+
+def test_what_the_road_asks_holds_at_once(client):
+    db, admin = client.asked, client.admin
+
+    def warm():
+        before = express_count(client)
+        for _ in range(10):
+            db.c.insert_one({})
+        assert express_count(client) > before
+
+    warm()
+    failing = {"failCommands": ["insert"], "errorCode": 2}
+    admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=failing)
+    assert code_of(db.c.insert_one, {}) == 2
+    db.command("collMod", "c", validator={"a": 1})
+    assert code_of(db.c.insert_one, {}) == 121
+    client.drop_database("asked")
+    warm()
+    admin.command("fsync", lock=True)
+    with ThreadPoolExecutor() as pool, MongoClient(*client.address) as other:
+        writing = pool.submit(db.c.insert_one, {})
+        wait_until(lambda: other.admin.command("currentOp", waitingForLock=True)["inprog"])
+        assert other.asked.c.count_documents({}) == 10
+        other.admin.command("fsyncUnlock")
+        writing.result()
+
+
+@pytest.mark.parametrize("indexed", [False, True])
+@pytest.mark.parametrize("value", [*VALUES, Timestamp(0, 0)], ids=repr)
+def test_a_batch_with_one_odd_document(client, value, indexed):
+    things = client.batches.c
+    things.drop()
+    if indexed:
+        things.create_index("n")
+    rows = [{"_id": n, "v": value if n == 3 else 0} for n in range(6)]
+    with things.watch() as stream:  # what the log has
+        things.insert_many(rows)
+        logged = [next(stream)["fullDocument"] for _ in rows]
+    assert logged == list(things.find())
+    assert (logged == rows) == (value != Timestamp(0, 0))
+    for ids in ([6, 5.0, 7], [8, 8, 9]):
+        with pytest.raises(BulkWriteError) as caught:
+            things.insert_many([{"_id": one} for one in ids])
+        assert caught.value.details["nInserted"] == 1
+    assert things.distinct("_id") == [0, 1, 2, 3, 4, 5, 6, 8]
+    assert client.batches.command("validate", "c")["valid"]
+
+
+def test_scans_of_a_collection_that_is_not_kept_decoded(client):
+    things = client.large.c
+    rows = [{"_id": n, "b": n % 7, "a": {"x": n % 5}, "pad": "x" * 9000} for n in range(1000)]
+    things.insert_many(rows)
+    for _ in range(2):
+        assert list(things.find({"a.x": 1, "b": 2})) == [
+            row for row in rows if (row["a"]["x"], row["b"]) == (1, 2)
+        ]
+        total = things.aggregate([{"$group": {"_id": None, "n": {"$sum": "$b"}}}]).next()["n"]
+        assert total == sum(row["b"] for row in rows)
+        first = things.find_one(sort=[("b", -1), ("_id", 1)])
+        assert first == max(rows, key=lambda row: row["b"])
+        things.update_one({"_id": 16}, {"$set": {"b": 99}})
+        rows[16]["b"] = 99
+    things.drop()
