@@ -119,6 +119,7 @@ def _add_sync(commands: Any) -> None:
                       help="leave out what the target cannot hold")
     sync.add_argument("--writesStopped", action="store_true",
                       help="nobody writes to the source: copy it once, without its change stream")
+    sync.add_argument("--reverse", action="store_true", help="the same as the action reverse")
     sync.add_argument("--json", action="store_true", help="status as JSON")
 
 

@@ -101,8 +101,10 @@ def run(options: argparse.Namespace) -> int:
     """Do what a command line says; return the exit code."""
     folder = Path(options.state)
     try:
-        if options.action:
-            code: int = _ACTIONS[options.action](Job.read(folder), folder, options)
+        if options.reverse and options.action not in (None, "reverse"):
+            raise SyncError(f"--reverse and {options.action} exclude each other")
+        if action := "reverse" if options.reverse else options.action:
+            code: int = _ACTIONS[action](Job.read(folder), folder, options)
             return code
         return _work(_begun(options, folder), folder)
     except (OSError, PyMongoError, SyncError) as error:

@@ -77,6 +77,18 @@ def compare(transfer: Transfer, ns: str, *, patient: bool) -> Comparison:
     ])
 
 
+def is_equal(transfer: Transfer, ns: str) -> bool:
+    """Tell whether both sides have the same documents, in whatever order."""
+    ours, theirs = (
+        sum(
+            int.from_bytes(hashlib.blake2b(data, digest_size=16).digest())
+            for _, _, data in _documents(transfer, client, ns)
+        )
+        for client in (transfer.source, transfer.target)
+    )
+    return ours == theirs
+
+
 def _documents(
     transfer: Transfer, client: Client, ns: str
 ) -> Iterator[tuple[bytes, Any, bytes]]:

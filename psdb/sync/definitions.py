@@ -13,6 +13,8 @@ from msgspec import Struct
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
+from psdb.sync.failures import is_transient
+
 Document: TypeAlias = dict[str, Any]
 Client: TypeAlias = MongoClient[Document]
 
@@ -128,9 +130,19 @@ def _bring_indexes(client: Client, wanted: Definition, there: Definition) -> Non
             kept.add(index["name"])
         else:
             client[wanted.db][wanted.name].drop_index(index["name"])
-    missing = [index for index in wanted.indexes if index["name"] not in kept]
-    if missing:
-        client[wanted.db].command({"createIndexes": wanted.name, "indexes": missing})
+    for index in wanted.indexes:
+        if index["name"] not in kept:
+            try:
+                client[wanted.db].command({"createIndexes": wanted.name, "indexes": [index]})
+            except OperationFailure as error:
+                if is_transient(error) or not _serves_sharding(wanted, index):
+                    raise
+
+
+def _serves_sharding(wanted: Definition, index: Document) -> bool:
+    """Tell whether an index is that of a hashed shard key: a target without shards needs none."""
+    key = index["key"]
+    return wanted.sharded is not None and key == wanted.sharded["key"] and "hashed" in key.values()
 
 
 def _same(wanted: Document | None, there: Document) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections import defaultdict
 from typing import Any, Final
@@ -11,11 +12,14 @@ from pymongo.change_stream import ChangeStream
 from pymongo.errors import OperationFailure
 
 from psdb.sync import definitions
+from psdb.sync.failures import is_transient
 from psdb.sync.job import SyncError
 from psdb.sync.transfer import BATCH, Client, Transfer
 
-WAIT_MS: Final = 500
+WAIT_MS: Final = 200
 STEP_SECONDS_MAX: Final = 1.0
+_TOKEN: Final = re.compile("82([0-9A-F]{8})([0-9A-F]{8})")
+"""MongoDB's tokens, and PSDB's, begin with their cluster time."""
 _HISTORY_LOST: Final = frozenset({280, 286})
 _DOCUMENTS: Final = frozenset({"delete", "insert", "replace", "update"})
 _DEFINITIONS: Final = frozenset({
@@ -37,6 +41,8 @@ def open_stream(client: Client, token: Any) -> ChangeStream[dict[str, Any]]:
     try:
         return client.watch(_EVENTS, max_await_time_ms=WAIT_MS, show_expanded_events=True, **behind)
     except OperationFailure as error:
+        if is_transient(error):
+            raise
         if error.code in _HISTORY_LOST:
             raise SyncError(
                 "the source's log no longer reaches back to where this sync was: begin anew, in "
@@ -81,9 +87,15 @@ class Follower:
                 self._bring(changed)
                 self._follow_definition(kind, ns, event)
         self._bring(changed)
+        self._transfer.bring_waiting()
         self.token = self._stream.resume_token or self.token
         self.behind_seconds = 0.0 if event is None else _age(latest)
         return count
+
+    def has_passed(self, moment: Timestamp) -> bool | None:
+        """Tell whether all events up to a time are applied; None where tokens do not say."""
+        found = _TOKEN.match(str((self.token or {}).get("_data")))
+        return Timestamp(int(found[1], 16), int(found[2], 16)) >= moment if found else None
 
     def _bring(self, changed: dict[str, dict[bytes, Any]]) -> None:
         for ns, keys in changed.items():
@@ -93,8 +105,9 @@ class Follower:
     def _follow_definition(self, kind: str, ns: str, event: dict[str, Any]) -> None:
         transfer = self._transfer
         if kind == "dropDatabase":
-            if not transfer.job.include and not transfer.job.exclude:
-                transfer.target.drop_database(ns)
+            for name in list(transfer.target[ns].list_collection_names(filter={"type": "view"})):
+                if transfer.choice.takes(f"{ns}.{name}"):  # collections had events of their own
+                    transfer.replaced(f"{ns}.{name}")
             return
         names = [ns] if kind != "rename" else [ns, _namespace(event["to"])]
         for name in filter(transfer.choice.takes, names):
@@ -102,7 +115,7 @@ class Follower:
                 transfer.replaced(name)
             elif kind in _DEFINITIONS:
                 transfer.define(name)
-        if kind == "rename":
+        if kind == "rename" and transfer.choice.takes(names[1]):
             transfer.copy_again(names[1])
 
 

@@ -21,7 +21,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final, Self
 
-from bson import json_util
+from bson import DatetimeConversion, json_util
 
 FORMAT: Final = 1
 RUN: Final = "run"
@@ -30,11 +30,15 @@ COMMIT: Final = "commit"
 COMMIT_STOPPED: Final = "commit stopped"
 """The same; the user holds the writes back."""
 
+PREPARING: Final = "preparing"
+"""The target had none of the collections; those that it has now are this job's."""
 COPYING: Final = "copying"
 FOLLOWING: Final = "following"
 COMMITTED: Final = "committed"
 
-_OPTIONS: Final = json_util.CANONICAL_JSON_OPTIONS
+_OPTIONS: Final = json_util.CANONICAL_JSON_OPTIONS.with_options(
+    datetime_conversion=DatetimeConversion.DATETIME_AUTO
+)
 
 
 class SyncError(Exception):
@@ -51,6 +55,7 @@ class Progress:
         size: Their bytes.
         last: `_id` of the last one, in a list of one; empty at the beginning.
         done: Whether all are there.
+        waiting: `_id`s of those whose unique value another document still holds in the target.
 
     """
 
@@ -59,6 +64,7 @@ class Progress:
     size: int = 0
     last: list[Any] = field(default_factory=list)
     done: bool = False
+    waiting: list[Any] = field(default_factory=list)
 
 
 @dataclass
@@ -72,7 +78,7 @@ class Job:
         once: The source is not written to; there is no change stream to follow.
         without_refused: Whether what the target cannot hold is left out.
         secret: Makes masked values this job's own.
-        phase: `copying`, `following` or `committed`.
+        phase: `preparing`, `copying`, `following` or `committed`.
         token: Where the change stream goes on; None for a source without.
         collections: How far each is, by namespace.
         left_out: What the target refused, by namespace, with its reason.

@@ -27,6 +27,7 @@ class Choice:
     def __init__(self, job: Job) -> None:
         self._include = job.include or ["*"]
         self._exclude = job.exclude
+        self._left_out = job.left_out
         self._secret = bytes.fromhex(job.secret)
         self._rules: list[tuple[str, list[str], Callable[[Any], Any] | None]] = [
             *((*_parted(text), None) for text in job.omit),
@@ -38,6 +39,7 @@ class Choice:
         return (
             any(fnmatchcase(ns, pattern) for pattern in self._include)
             and not any(fnmatchcase(ns, pattern) for pattern in self._exclude)
+            and ns not in self._left_out
         )
 
     def rewriter(self, ns: str) -> Callable[[RawBSONDocument], Any] | None:

@@ -6,14 +6,16 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from pymongo import MongoClient
-from pymongo.errors import AutoReconnect, OperationFailure, PyMongoError
+from pymongo.errors import OperationFailure, PyMongoError
 
-from psdb.sync import definitions
-from psdb.sync.comparing import compare
+from psdb.sync import definitions, probing
+from psdb.sync.comparing import compare, is_equal
+from psdb.sync.failures import is_transient
 from psdb.sync.following import Follower, open_stream
 from psdb.sync.job import (
     COMMIT,
@@ -22,6 +24,7 @@ from psdb.sync.job import (
     COPYING,
     FOLLOWING,
     PAUSE,
+    PREPARING,
     RUN,
     Job,
     Progress,
@@ -36,13 +39,13 @@ COPIERS: Final = 4
 """Collections that are copied at once."""
 SAVE_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = 1.0
-QUIET_STEPS: Final = 3
-"""Waits of the change stream without an event, after which it has told all that was written."""
+QUIET_STEPS: Final = 8
+"""Waits without an event after which a stream whose tokens tell no time has told everything."""
 
 
 def connect(uri: str) -> Client:
     """Return a client of one side."""
-    return MongoClient(uri, serverSelectionTimeoutMS=10_000, retryReads=True, retryWrites=True)
+    return MongoClient(uri, serverSelectionTimeoutMS=10_000, datetime_conversion="DATETIME_AUTO")
 
 
 def say(text: str) -> None:
@@ -55,6 +58,8 @@ def hold_writes(client: Client, *, hold: bool) -> None:
     try:
         client.admin.command({"setUserWriteBlockMode": 1, "global": hold})
     except OperationFailure as error:
+        if is_transient(error):
+            raise
         raise SyncError(
             "the source does not hold writes back "
             f"({error.details and error.details.get('errmsg')}): stop them, and commit with "
@@ -78,7 +83,9 @@ class Runner:
         if not self.job.once:
             self._patiently(self._open)
         if not self.job.collections and self.job.phase == COPYING:
-            self._prepare()
+            self._patiently(self._claim)
+        if self.job.phase == PREPARING:
+            self._patiently(self._prepare)
         self._save()
         with ThreadPoolExecutor(COPIERS, thread_name_prefix="copy") as pool:
             try:
@@ -107,41 +114,44 @@ class Runner:
         self._follower = Follower(self.transfer, self.job.token)
         self.job.token = self._follower.token
 
+    def _claim(self) -> None:
+        """Raise SyncError unless the names are free in the target."""
+        for ns in _chosen(self.transfer):
+            if definitions.read(self.transfer.target, *ns.split(".", 1)) is not None:
+                raise SyncError(f"the target has a {ns} already: drop it there, or --exclude it")
+        self.job.phase = PREPARING
+        self.job.write(self.folder)
+
     def _prepare(self) -> None:
         """Make the collections; raise SyncError, with nothing left, for what the target refuses."""
-        transfer, made = self.transfer, []
+        transfer, chosen = self.transfer, _chosen(self.transfer)
         refused: dict[str, str] = {}
-        chosen = [
-            (db, name) for db, name in definitions.namespaces(transfer.source)
-            if transfer.choice.takes(f"{db}.{name}")
-        ]
-        for db, name in chosen:
-            if definitions.read(transfer.target, db, name) is not None:
-                raise SyncError(
-                    f"the target has a {db}.{name} already: drop it there, or --exclude it"
-                )
-        for db, name in chosen:
-            ns = f"{db}.{name}"
+        kinds = probing.refused_kinds(transfer, chosen[0].partition(".")[0]) if chosen else None
+        for ns in chosen:
+            if kinds and (reason := probing.first_refused(transfer, ns, kinds)):
+                refused[ns] = reason
+                continue
             try:
-                made.append(ns)
                 transfer.define(ns)
             except OperationFailure as error:
+                if is_transient(error):
+                    raise
                 refused[ns] = f"{error.details and error.details.get('errmsg')}"
-        if refused and not self.job.without_refused:
-            for ns in made:
-                definitions.drop(transfer.target, *ns.split(".", 1))
+        ends = refused and not self.job.without_refused
+        for ns in chosen if ends else refused:
+            definitions.drop(transfer.target, *ns.split(".", 1))
+        if ends:
+            (self.folder / "job.json").unlink()
             raise SyncError(
                 "the target refuses this; nothing was copied (--withoutRefused leaves it out):\n"
                 + table([("namespace", "reason"), *refused.items()])
             )
-        for ns in refused:
-            definitions.drop(transfer.target, *ns.split(".", 1))
-        self.job.left_out = refused
-        for db, name in chosen:
-            definition = definitions.read(transfer.source, db, name)
-            if definition and definition.kind != "view" and definition.ns not in refused:
-                total = transfer.source[db][name].estimated_document_count()
-                self.job.collections[definition.ns] = Progress(total=total)
+        self.job.left_out.update(refused)
+        for ns in self.job.collections:
+            db, _, name = ns.partition(".")
+            total = transfer.source[db][name].estimated_document_count()
+            self.job.collections[ns] = Progress(total=total)
+        self.job.phase = COPYING
 
     def _work(self) -> int:
         """Follow and copy until the end."""
@@ -185,23 +195,47 @@ class Runner:
         began = time.monotonic()
         try:
             if hold:
-                hold_writes(self.transfer.source, hold=True)
-            quiet = 0 if self._follower else QUIET_STEPS
-            while quiet < QUIET_STEPS:
-                quiet = 0 if self._patiently(self._step) else quiet + 1
-            self._check_counts()
+                self._patiently(lambda: hold_writes(self.transfer.source, hold=True))
+            if self._follower is not None:
+                self._drain()
+                self._patiently(self._bring_time_series)
+            self._patiently(self._check_counts)
         except (PyMongoError, SyncError):
             want(self.folder, RUN)
             if hold:
                 hold_writes(self.transfer.source, hold=False)
             raise
-        self.job.way_back = self._way_back()
+        self.job.way_back = self._patiently(self._way_back)
         self.job.phase = COMMITTED
         self._save()
         say("the target has everything" + (
             f"; writes were held back for {time.monotonic() - began:.1f} s, and the source takes "
             "none until `psdb sync reverse`" if hold else ""
         ))
+
+    def _drain(self) -> None:
+        """Apply all that was written. Silence does not prove that: a shard may be away."""
+        moment, quiet = self._patiently(self._mark), 0
+        while True:
+            quiet = 0 if self._patiently(self._step) else quiet + 1
+            passed = self._follower.has_passed(moment) if self._follower and moment else None
+            if (quiet and passed) or (passed is None and quiet >= QUIET_STEPS):
+                return
+
+    def _mark(self) -> Any:
+        """Return the source's cluster time, and have the logs of its shards go beyond it."""
+        admin = self.transfer.source.admin
+        moment = admin.command("ping").get("$clusterTime", {}).get("clusterTime")
+        with suppress(OperationFailure):  # without the right to, periodic no-ops do the same
+            admin.command("appendOplogNote", data={"psdb sync": "commit"})
+        return moment
+
+    def _bring_time_series(self) -> None:
+        """Copy those again that have changed: no event tells of their measurements."""
+        for ns, definition in _stored(self.transfer).items():
+            if definition.kind == "timeseries" and not is_equal(self.transfer, ns):
+                self.transfer.replaced(ns)
+                self.transfer.copy_again(ns)
 
     def _check_counts(self) -> None:
         """Look at what is cheap to look at; `psdb sync verify` compares the rest."""
@@ -229,8 +263,8 @@ class Runner:
         while True:
             try:
                 return do(*arguments)
-            except AutoReconnect as error:
-                if self.transfer.over:
+            except PyMongoError as error:
+                if self.transfer.over or not is_transient(error):
                     raise
                 say(f"waiting: {error}"[:300])
                 time.sleep(RETRY_SECONDS)
@@ -253,12 +287,24 @@ class Runner:
             sys.stderr.write(f"\r\x1b[K{one_line(self.job)}")
 
 
+def _chosen(transfer: Transfer) -> list[str]:
+    """Return the source's namespaces that are to be copied, views last."""
+    names = map(".".join, definitions.namespaces(transfer.source))
+    return list(filter(transfer.choice.takes, names))
+
+
+def _stored(transfer: Transfer) -> dict[str, definitions.Definition]:
+    """Return those of them that have documents of their own."""
+    found = (definitions.read(transfer.source, *ns.split(".", 1)) for ns in _chosen(transfer))
+    return {one.ns: one for one in found if one and one.kind != "view"}
+
+
 def verify(job: Job, *, following: bool) -> int:
     """Compare both sides; return the exit code."""
     transfer = Transfer(connect(job.source), connect(job.target), job)
     rows: list[tuple[str, ...]] = [("namespace", "documents", "ranges", "different", "digest")]
     code = 0
-    for ns in sorted(job.collections):
+    for ns in sorted({*job.collections, *_stored(transfer)}):
         found = compare(transfer, ns, patient=following)
         code = code or int(bool(found.different))
         digests = "".join(one.digest[:8] for one in found.ranges[:2])

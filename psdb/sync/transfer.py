@@ -3,6 +3,9 @@
 What two threads do to a collection of the target is safe by these rules: copying only inserts; a
 document that is gone from the source while its collection is being copied is looked up once more
 when the copy is whole; and a dropped collection begins a new generation, whose copy starts anew.
+A document is read again and written under one lock, so an older state never replaces a newer one.
+One whose unique value another still holds in the target waits outside of it: the holder's own
+change is still to come.
 """
 
 from __future__ import annotations
@@ -24,9 +27,9 @@ from bson import (
     ObjectId,
     Timestamp,
 )
-from bson.codec_options import CodecOptions
+from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.raw_bson import RawBSONDocument
-from pymongo import MongoClient, ReplaceOne
+from pymongo import InsertOne, MongoClient, ReplaceOne
 from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import BulkWriteError
@@ -40,9 +43,10 @@ Client: TypeAlias = MongoClient[dict[str, Any]]
 
 BATCH: Final = 1000
 """Documents written at once."""
-_RAW: Final[CodecOptions[RawBSONDocument]] = CodecOptions(document_class=RawBSONDocument)
+_RAW: Final[CodecOptions[RawBSONDocument]] = CodecOptions(
+    document_class=RawBSONDocument, datetime_conversion=DatetimeConversion.DATETIME_AUTO
+)
 _DUPLICATE_KEY: Final = 11000
-_CONFLICTS_MAX: Final = 100
 _ORDER: Final[tuple[tuple[str, tuple[type, ...]], ...]] = (
     ("minKey", (MinKey,)), ("null", (type(None),)), ("number", (int, float, Decimal128, Int64)),
     ("string", (str,)), ("object", (dict, DBRef, RawBSONDocument)), ("binData", (Binary, bytes)),
@@ -85,7 +89,9 @@ class Transfer:
             generation = self._generations[ns]
             if self._copy_rest(ns, progress, generation):
                 progress.done = True
-        self.bring(ns, self._gone.pop(ns, []))
+        with self._locks[ns]:
+            self.bring(ns, self._gone[ns][:])
+            del self._gone[ns]
 
     def _copy_rest(self, ns: str, progress: Progress, generation: int) -> bool:
         """Copy what is left; False when it has to begin anew or to stop."""
@@ -109,9 +115,10 @@ class Transfer:
             definition.options.get("capped")
         )
         if not ordered:  # it has to keep its own order, and can only be copied as a whole
-            if progress.last:
+            with self._locks[ns]:
                 definitions.drop(self.target, *ns.split(".", 1))
                 self.define(ns)
+                progress.copied = progress.size = 0
             return iter(collection.find({}))
         after = following(progress.last[0]) if progress.last else {}
         return iter(collection.find(after).sort("_id", 1))
@@ -123,69 +130,71 @@ class Transfer:
                 documents, ordered=False, bypass_document_validation=True
             )
         except BulkWriteError as error:
-            failed = error.details["writeErrors"]
-            if any(one["code"] != _DUPLICATE_KEY for one in failed):
-                raise
-            if others := [one["op"]["_id"] for one in failed if not _is_of_id(one)]:
-                self.bring(ns, others)
+            self.bring(ns, _duplicates(documents, error))
 
     # -- what changes meanwhile --------------------------------------------------------------------
 
     def bring(self, ns: str, keys: Sequence[Any]) -> None:
         """Bring the present state of documents."""
         for first in range(0, len(keys), BATCH):
-            wanted = list(keys[first:first + BATCH])
-            found = {
-                definitions.key_bytes(one.get("_id")): one
-                for one in self.raw(self.source, ns).find({"_id": {"$in": wanted}})
-            }
-            gone = [key for key in wanted if definitions.key_bytes(key) not in found]
-            target = self.raw(self.target, ns)
             with self._locks[ns]:
-                if gone:
-                    target.delete_many({"_id": {"$in": gone}})
-                    if not self._is_whole(ns):
-                        self._gone[ns] += gone
-                if found:
-                    self._replace(ns, list(found.values()))
+                self._bring_batch(ns, list(keys[first:first + BATCH]))
 
-    def _is_whole(self, ns: str) -> bool:
+    def bring_waiting(self) -> None:
+        """Try again to bring the documents whose unique values were taken."""
+        for ns, progress in list(self.job.collections.items()):
+            self.bring(ns, progress.waiting)
+
+    def _bring_batch(self, ns: str, keys: list[Any]) -> None:
         progress = self.job.collections.get(ns)
-        return progress is None or progress.done
+        if progress is None:
+            return  # it was dropped or renamed before it could be defined; that event is to come
+        wanted = {definitions.key_bytes(key): key for key in keys}
+        found = {
+            definitions.key_bytes(one.get("_id")): one
+            for one in self.raw(self.source, ns).find({"_id": {"$in": keys}})
+        }
+        gone = [key for encoded, key in wanted.items() if encoded not in found]
+        self._delete(ns, gone)
+        refused = self._replace(ns, list(found.values())) if found else []
+        self._delete(ns, refused)  # two that have exchanged values would wait for each other
+        if not progress.done:
+            self._gone[ns] += gone
+        progress.waiting = refused + [
+            key for key in progress.waiting if definitions.key_bytes(key) not in wanted
+        ]
 
-    def _replace(self, ns: str, documents: list[RawBSONDocument]) -> None:
+    def _delete(self, ns: str, keys: list[Any]) -> None:
+        if keys:
+            self.raw(self.target, ns).delete_many({"_id": {"$in": keys}})
+
+    def _replace(self, ns: str, documents: list[RawBSONDocument]) -> list[Any]:
+        """Write documents over their copies; return the keys that a unique index has refused."""
         rewrite = self.choice.rewriter(ns)
         rewritten = documents if rewrite is None else [rewrite(one) for one in documents]
-        target = self.raw(self.target, ns)
-        for _ in range(_CONFLICTS_MAX):
-            if self.shards:  # a document whose shard key changed is on another shard
-                target.delete_many({"_id": {"$in": [one["_id"] for one in rewritten]}})
+        writes: list[InsertOne[Any] | ReplaceOne[Any]]
+        if self._is_capped(ns):  # a document keeps its place
             writes = [ReplaceOne({"_id": one["_id"]}, one, upsert=True) for one in rewritten]
-            try:
-                target.bulk_write(writes, ordered=False, bypass_document_validation=True)
-            except BulkWriteError as error:
-                self._make_room(target, error)
-                continue
-            return
-        raise RuntimeError(f"documents of {ns} stand in each other's way")
+        else:  # it may belong on another shard now, and not every engine's update knows of 11000
+            self._delete(ns, [one["_id"] for one in rewritten])
+            writes = [InsertOne(one) for one in rewritten]
+        try:
+            self.raw(self.target, ns).bulk_write(
+                writes, ordered=False, bypass_document_validation=True
+            )
+        except BulkWriteError as error:
+            return _duplicates(rewritten, error)
+        return []
 
-    def _make_room(self, target: Collection[RawBSONDocument], error: BulkWriteError) -> None:
-        """Remove documents that hold a unique value which the source has given to others.
-
-        They are stale: the event that tells of their own change is still to come.
-        """
-        for one in error.details["writeErrors"]:
-            if one["code"] != _DUPLICATE_KEY:
-                raise error
-            if not _is_of_id(one):
-                target.delete_many(dict(one["keyValue"]))
+    def _is_capped(self, ns: str) -> bool:
+        return bool(self.raw(self.target, ns).options().get("capped"))
 
     # -- definitions -------------------------------------------------------------------------------
 
     def define(self, ns: str) -> None:
         """Make the target's definition that of the source."""
         wanted = definitions.read(self.source, *ns.split(".", 1))
-        if wanted is None or ns in self.job.left_out:
+        if wanted is None:
             return
         definitions.bring(self.target, wanted, shards=self.shards)
         if wanted.kind != "view":
@@ -201,13 +210,15 @@ class Transfer:
             if progress is not None and progress.done:
                 del self.job.collections[ns]
             elif progress is not None:
-                progress.copied, progress.size, progress.last = 0, 0, []
+                progress.copied, progress.size, progress.last, progress.waiting = 0, 0, [], []
             self.define(ns)
 
     def copy_again(self, ns: str) -> None:
         """Copy a collection that has come with all its documents and no event for them."""
-        self.job.collections[ns] = Progress()
-        self.copy(ns)
+        progress = self.job.collections.get(ns)
+        if progress is not None:  # else it is gone again
+            progress.done = False
+            self.copy(ns)
 
 
 def following(key: Any) -> dict[str, Any]:
@@ -221,5 +232,9 @@ def following(key: Any) -> dict[str, Any]:
     return {"$or": [same, {"_id": {"$type": later}}]} if later else same
 
 
-def _is_of_id(error: dict[str, Any]) -> bool:
-    return list(error.get("keyPattern") or {"_id": 1}) == ["_id"]
+def _duplicates(documents: Sequence[Any], error: BulkWriteError) -> list[Any]:
+    """Return the keys of documents that were refused as duplicates; raise for anything else."""
+    failed = error.details["writeErrors"]
+    if error.details["writeConcernErrors"] or any(one["code"] != _DUPLICATE_KEY for one in failed):
+        raise error
+    return [documents[one["index"]]["_id"] for one in failed]

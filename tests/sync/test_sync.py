@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +19,9 @@ from bson import Binary, Int64, MaxKey, MinKey, ObjectId, Timestamp
 from pymongo import MongoClient
 from pymongo.errors import DuplicateKeyError, PyMongoError
 
+from other_engines import other_engine
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
+from replication_kit import free_ports
 
 DOCUMENTS = 3000
 WAIT_SECONDS = 60
@@ -82,6 +84,7 @@ def writers(client: Client) -> Iterator[None]:
                 if number == 40:
                     client.shop.old.rename("new")
                     client.shop.late.create_index("n")
+                over.wait(0.01)  # no faster than the slowest target
             except (DuplicateKeyError, PyMongoError):
                 time.sleep(0.05)
 
@@ -125,7 +128,7 @@ def test_a_replica_set_moves_to_a_cluster_and_back(tmp_path: Path) -> None:
             sync.wait_until_all_is_copied()
             with source.kill_primary():
                 source.wait_for_primary()
-                time.sleep(0.5)  # some writes more
+                old.shop.items.insert_one({"_id": "after the failover"})
             code, out = sync.run("commit")
             assert code == 0, out + str(second.communicate())
             assert second.wait(WAIT_SECONDS) == 0
@@ -137,7 +140,7 @@ def test_a_replica_set_moves_to_a_cluster_and_back(tmp_path: Path) -> None:
         with pytest.raises(PyMongoError, match="blocked"):
             old.shop.items.insert_one({})
         new.shop.items.insert_one({"_id": "later"})  # written after the switch
-        back = sync.start("reverse")
+        back = sync.start("--reverse")
         wait_until(lambda: old.shop.items.find_one({"_id": "later"}) is not None)
         assert sync.run("commit", "--writesStopped")[0] == 0
         assert back.wait(WAIT_SECONDS) == 0
@@ -172,3 +175,117 @@ def test_what_cannot_be_done_is_said(tmp_path: Path, arguments: tuple[str, ...],
     code, out = Sync(tmp_path).run(*arguments)
     assert code == 1
     assert says in out
+
+
+@contextmanager
+def following(sync, *arguments):
+    with sync.start(*arguments) as process:
+        try:
+            wait_until(lambda: process.poll() is not None or sync.phase() == "following")
+            yield
+        finally:
+            process.kill()
+            print(process.communicate())
+
+
+def test_what_happens_during_a_pause(tmp_path):
+    sync = Sync(tmp_path)
+    with ReplicaSet(members=1) as source, Standalone() as target:
+        shop, copy = source.client().shop, target.client().shop
+        shop.users.create_index("mail", unique=True, partialFilterExpression={"active": True})
+        shop.users.insert_many([
+            {"_id": 0, "mail": "a", "active": True}, {"_id": 1, "mail": "b", "active": True},
+            {"_id": 2, "mail": "a"}, {"_id": 3, "mail": "b"},
+        ])
+        shop.open.insert_one({})
+        shop.create_collection("heat", timeseries={"timeField": "at"})
+        source.client().gone.c.insert_one({})
+        target.client().gone.own.insert_one({"_id": "not of the source"})
+        with following(sync, "--from", source.uri, "--to", target.uri, "--exclude", "*.secret"):
+            pass
+        for key, mail in ((0, "c"), (1, "a"), (0, "b")):
+            shop.users.update_one({"_id": key}, {"$set": {"mail": mail}})
+        shop.open.rename("secret")
+        shop.heat.insert_one({"at": datetime.datetime(2020, 1, 1)})
+        source.client().drop_database("gone")
+        code, out = sync.run("commit")
+        assert code == 0, out
+        assert [one["mail"] for one in copy.users.find().sort("_id")] == ["b", "a", "a", "b"]
+        assert list(copy.heat.find()) == list(shop.heat.find())
+        assert not {"open", "secret"} & set(copy.list_collection_names())
+        assert target.client().gone.list_collection_names() == ["own"]
+
+
+SIDES = ("one process", "replica set", "two shards")
+
+
+def side(stack, kind, folder):
+    """Start a deployment; return its URI, and what kills its primary and starts it again."""
+    if kind in ("ferretdb", "mongod"):
+        folder.mkdir()
+        host = stack.enter_context(other_engine(kind, folder))
+        return f"mongodb://{host.rpartition('/')[2]}/", lambda: None
+    if kind == "one process":
+        return stack.enter_context(one_process(folder))
+    if kind == "replica set":
+        members = stack.enter_context(ReplicaSet())
+        return members.uri, lambda: members.kill_primary().end()
+    cluster = stack.enter_context(ShardedCluster())
+    return cluster.uri, lambda: cluster.lose_shard("shard1").end()
+
+
+@contextmanager
+def one_process(folder):
+    (port,) = free_ports(1)
+    command = [sys.executable, "-m", "psdb", "up", "--port", str(port), "--dbpath", str(folder)]
+    lives = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)]
+
+    def end():
+        lives[-1].kill()
+        lives[-1].wait()
+
+    def crash():
+        end()
+        lives.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+
+    try:
+        yield f"mongodb://127.0.0.1:{port}/", crash
+    finally:
+        end()
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(("source", "target"), [
+    *itertools.product(SIDES, (*SIDES, "ferretdb")),
+    ("mongod", "two shards"), ("two shards", "mongod"),
+])
+def test_every_pair_under_writes_and_kills(tmp_path, source, target):
+    sync = Sync(tmp_path / "state")
+    with ExitStack() as stack:
+        old_uri, crash_old = side(stack, source, tmp_path / "old")
+        new_uri, crash_new = side(stack, target, tmp_path / "new")
+        old, new = (stack.enter_context(MongoClient(uri)) for uri in (old_uri, new_uri))
+        if source == "two shards":
+            old.admin.command("shardCollection", "shop.items", key={"_id": "hashed"})
+        fill(old)
+        asked = ["--from", old_uri, "--to", new_uri]
+        if target == "ferretdb":
+            code, out = sync.run(*asked)
+            assert (code, contents(new)) == (1, {}), out
+            assert "shop.threes" in out
+            assert "shop.keys" in out
+            asked.append("--withoutRefused")
+        with writers(old):
+            with sync.start(*asked) as first:
+                wait_until((sync.folder / "job.json").exists)
+                first.kill()
+            with following(sync, "resume"):
+                crash_old()
+                crash_new()
+                code, out = sync.run("commit")
+                assert code == 0, out
+        code, out = sync.run("verify")
+        assert code == 0, out
+        left_out = {"keys", "threes"} if target == "ferretdb" else set()
+        assert contents(new) == {k: v for k, v in contents(old).items() if k not in left_out}
