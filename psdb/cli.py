@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -13,6 +14,7 @@ def main(argv: list[str] | None = None) -> int:
     if sys.platform == "win32":
         sys.stderr.write("psdb runs on Linux and macOS; Windows is not supported yet\n")
         return 2
+    from psdb import first_user
     from psdb import options as command_line
     from psdb.connecting import connect_as
     from psdb.tls_options import hide_passwords
@@ -55,6 +57,8 @@ def main(argv: list[str] | None = None) -> int:
 
         return run_test_server(options, main)
     if options.command == "up":
+        if options.auth and options.first_user is None:
+            options.first_user = first_user.asked(Path(options.dbpath))
         shape = command_line.shape_of(options)
         if not shape.is_one_process:
             from psdb.supervisor import supervise

@@ -2,11 +2,13 @@
 
 `MONGO_INITDB_ROOT_USERNAME` and `MONGO_INITDB_ROOT_PASSWORD`, or the same with `_FILE` for files
 that hold them, make an administrator where there is no user yet, and have `psdb up` ask who its
-clients are, as `--auth` does.
+clients are, as `--auth` does. Without them `psdb up --auth` asks a person who begins a cluster.
 """
 
 from __future__ import annotations
 
+import os
+import sys
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -45,6 +47,26 @@ def _value(environment: Mapping[str, str], name: str) -> str | None:
         return Path(file).read_text(encoding="utf-8").rstrip("\r\n")
     except (OSError, UnicodeDecodeError) as error:
         raise ValueError(f"cannot read {name}_FILE: {error}") from None
+
+
+def asked(dbpath: Path) -> tuple[str, str] | None:
+    """Ask for the first user of a new folder, where a person is at the terminal."""
+    from getpass import getpass
+
+    try:
+        if any(dbpath.glob("*")) or not sys.stdout.isatty() or os.tcgetpgrp(0) != os.getpgrp():
+            return None
+        name = input("Name of the first administrator (none: a client here makes one): ").strip()
+        while name:
+            secret = getpass("Password: ")
+            if secret and secret == getpass("The same again: "):
+                return name, secret
+            sys.stdout.write("The password is needed twice, and cannot be empty.\n")
+    except (EOFError, OSError):  # no terminal, or no answer
+        pass
+    except KeyboardInterrupt:
+        raise SystemExit(130) from None
+    return None
 
 
 async def ensure(ask: Ask, user: tuple[str, str] | None) -> None:

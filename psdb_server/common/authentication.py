@@ -185,12 +185,12 @@ COMMANDS = (
     Command("logout", logout, help="Log out."),
     Command(
         "saslContinue", sasl_continue, (Field("conversationId", required=True), _PAYLOAD),
-        strict=False, quiet=True, help="Go on with a login.",
+        strict=False, quiet=True, api_v1=True, help="Go on with a login.",
     ),
     Command(
         "saslStart", sasl_start, (
             Field("mechanism", "string", required=True), _PAYLOAD, Field("options", "object"),
         ),
-        strict=False, quiet=True, help="Begin a login.",
+        api_v1=True, strict=False, quiet=True, help="Begin a login.",
     ),
 )

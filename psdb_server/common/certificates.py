@@ -93,7 +93,7 @@ async def rotate(request: Request) -> Reply:
 COMMANDS = (
     Command(
         "authenticate", authenticate, (Field("mechanism", "string", required=True),),
-        strict=False, quiet=True, help="Log in by certificate.",
+        strict=False, quiet=True, api_v1=True, help="Log in by certificate.",
     ),
     Command(
         "rotateCertificates", rotate, (Field("message", "string"),), admin_only=True,
