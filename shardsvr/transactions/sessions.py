@@ -220,7 +220,10 @@ class Transactions:
                 f"because a newer transaction with txnNumber {known.number} has already started "
                 "on this session.",
             )
-        if (known is not None and number == known.number) or self.was_committed(lsid, number):
+        if (
+            (known is not None and number == known.number) or self.was_committed(lsid, number)
+            or self._member.engine.state.prepared.get(lsid, number) is not None  # a predecessor's
+        ):
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
                 "Cannot retry a retryable write that has been converted into a transaction",

@@ -123,6 +123,24 @@ def test_a_view_waits_for_what_is_prepared_before_it() -> None:
     run(script)
 
 
+def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None:
+    async def script(trial: Scripted) -> None:
+        _, near, _ = await begin(trial)
+        await near.run(prepare(near.member.engine, NEAR))
+        await trial.direct(near).command("admin", {"replSetStepDown": 60})
+        successor = await trial.leader_of("shard0")
+        again = {**add(NEAR + 1), "lsid": SESSION.document, "txnNumber": Int64(1)}
+        with pytest.raises(MongoError) as refused:
+            await trial.direct(successor).command(DB, again)
+        assert refused.value.code == 217
+        await successor.run(abort(successor.member.engine))
+
+    async def abort(engine: Engine) -> None:
+        engine.transactions.abort_prepared(engine.state.prepared.get(SESSION, 1), "")
+
+    run(script)
+
+
 def test_a_vote_waits_until_it_cannot_be_undone() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
