@@ -98,7 +98,7 @@ _NOTHING_DONE: Final[dict[str, Document]] = {
 
 def _with_both(error: MongoError, failure: Document) -> MongoError:
     """Return the error of a command that failed, and whose wait for the log failed as well."""
-    if failure["code"] == Code.WRITE_CONCERN_FAILED:
+    if failure["code"] in (Code.WRITE_CONCERN_FAILED, Code.UNSATISFIABLE_WRITE_CONCERN):
         error.extra = {**error.extra, "writeConcernError": failure}
     return error
 
@@ -152,4 +152,5 @@ async def _wait(
             await member.engine.committed(index)
             return await replica_set.waiters.wait_for(index, concern)
     except TimeoutError:
-        return concerns.timed_out(concern)
+        assert replica_set.config is not None
+        return concerns.unsatisfiable(replica_set.config, concern) or concerns.timed_out(concern)

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
 T = TypeVar("T")
+_COMMIT_SECONDS: Final = 0.5
+"""A healthy set commits within this time; a shorter `wtimeout` is not to cut the command short."""
 
 
 class WriteTimeoutError(Exception):
@@ -78,7 +80,7 @@ class WriteTimeout:
         self._waits += 1
         if self._waits == 1 and not self._ended.done():
             self._since = self._loop.time()
-            self._timer = self._loop.call_later(self.left, self._end)
+            self._timer = self._loop.call_later(max(self.left, _COMMIT_SECONDS), self._end)
 
     def end(self) -> None:
         """Have waited for a commit."""

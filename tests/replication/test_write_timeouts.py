@@ -117,3 +117,17 @@ def test_a_concern_that_no_set_can_meet_is_told_as_such(tmp_path: Path) -> None:
             await node.member.stop()
 
     asyncio.run(main())
+
+
+def test_a_healthy_set_carries_a_command_out_however_short_the_wait(tmp_path: Path) -> None:
+    async def main() -> None:
+        primary, other = await begin(tmp_path)
+        concern = {"writeConcern": {"w": 3, "wtimeout": 1}}
+        reply = await primary.command("t", {"insert": "new", "documents": [{}, {}], **concern})
+        assert (reply["n"], reply["writeConcernError"]["code"]) == (2, 100)
+        reply = await primary.command("t", {"create": "new", "capped": True, "size": 9, **concern})
+        assert (reply["code"], reply["writeConcernError"]["code"]) == (48, 100)
+        for node in (other, primary):
+            await node.member.stop()
+
+    asyncio.run(main())
