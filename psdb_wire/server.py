@@ -199,6 +199,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._phase = self._phase.after[LOSE]
         self._queue.clear()
         self.closed = True
+        self.precedents = ()  # what they keep refers to this connection
         if self._stepper is not None:
             self._stepper.cancel()
         self._server.forget(self)

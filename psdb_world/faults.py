@@ -189,7 +189,8 @@ class _Line(asyncio.Protocol):
         self._in.close()
         if self._silence is not None:
             self._silence.cancel()
-        self._protocol.connection_lost(exc)
+        protocol, self._protocol = self._protocol, asyncio.Protocol()  # they refer to each other
+        protocol.connection_lost(exc)
 
 
 class FaultyNetwork:

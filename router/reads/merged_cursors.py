@@ -27,6 +27,8 @@ from psdb_router.servers.shards import Shard
 from psdb_server.operations import Operation
 
 Key = Callable[[Document], Any]
+_GROWTH: Final = 8
+"""What is read ahead grows with what was read, so a cursor that is left open holds little."""
 _UNREACHABLE: Final = frozenset({
     int(Code.HOST_UNREACHABLE), int(Code.HOST_NOT_FOUND), int(Code.NETWORK_TIMEOUT),
     int(Code.FAILED_TO_SATISFY_READ_PREFERENCE),
@@ -46,6 +48,7 @@ class Stream:
         self._collection = collection
         self.cursor_id = cursor_id
         self.batch = deque(batch)
+        self._received = len(batch)
         self._next: asyncio.Task[bytes] | None = None
 
     @property
@@ -58,7 +61,7 @@ class Stream:
         if self.cursor_id and self._next is None:
             command: Document = {
                 "getMore": Int64(self.cursor_id), "collection": self._collection,
-                **self.passthrough.going_on(),
+                "batchSize": _GROWTH * (self._received + 1), **self.passthrough.going_on(),
             }
             work = self.passthrough.send(self._channel, self._db, command)
             self._next = asyncio.get_running_loop().create_task(work)
@@ -84,6 +87,7 @@ class Stream:
                 self.cursor_id = 0
                 raise
             self.batch.extend(batch)
+            self._received += len(batch)
 
     async def close(self) -> None:
         """Close the shard's cursor, which ends a getMore that is under way there."""

@@ -12,6 +12,7 @@ import pytest
 from pymongo import MongoClient
 
 from memory_kit import ProbedServer, Visitors
+from psdb.testing import ShardedCluster
 from servers import Server
 
 MIB = 2**20
@@ -136,3 +137,30 @@ def test_memory_does_not_grow_with_what_was_done(fresh_server: Server) -> None:
         while fresh_server.resident_bytes() > before + 32 * MIB:
             assert time.monotonic() < deadline, (before, fresh_server.resident_bytes())
             time.sleep(0.1)
+
+
+def test_connections_that_took_the_short_way_leave_nothing(tmp_path):
+    with ExitStack() as stack:
+        uri, servers = start(stack, "up", tmp_path)
+        for visits in (1, 20):
+            servers[0].garbage()
+            for _ in range(visits):
+                with MongoClient(uri) as client:
+                    for _ in range(5):
+                        client.t.c.find_one(client.t.c.insert_one({}).inserted_id)
+                        client.admin.command("ping")
+        assert servers[0].garbage()["objects"] < 20
+
+
+def test_a_router_reads_little_ahead_for_a_cursor_that_is_left_open():
+    with ShardedCluster() as cluster:
+        client = cluster.client()
+        client.admin.command("shardCollection", "t.c", key={"_id": "hashed"})
+        client.t.c.insert_many({"_id": n} for n in range(2000))
+        with client.t.c.find(batch_size=2) as cursor:
+            for _ in range(10):
+                next(cursor)
+            idle = client.admin.aggregate([{"$currentOp": {"idleCursors": True}}])
+            sent = [one["cursor"]["nDocsReturned"] for one in idle if one["type"] == "idleCursor"]
+            assert sent
+            assert max(sent) < 100

@@ -53,8 +53,9 @@ class Visitors:
         """Come and go until the day is over."""
         while not self.over.is_set():
             client: Client = MongoClient(
-                self.uri, maxPoolSize=2, socketTimeoutMS=10_000, heartbeatFrequencyMS=5000,
+                self.uri, maxPoolSize=2, socketTimeoutMS=10_000, heartbeatFrequencyMS=30_000,
                 serverSelectionTimeoutMS=20_000,
+                serverMonitoringMode=random.choice(["poll", "stream"]),
             )
             for _ in range(DOCUMENTS):
                 self._insert(client, next(self._numbers))
