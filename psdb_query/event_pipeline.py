@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -86,6 +87,16 @@ class EventPipeline:
         if type(token) is not dict or len(token) != 1:
             return False
         return token.get("_data") in known or (self.splits and "splitEvent" in event)
+
+
+def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
+    """Raise 10334 for an event that is too large for a document, and was not split."""
+    if len(raw) > limit:
+        raise MongoError(
+            Code.BSON_OBJECT_TOO_LARGE,
+            f"BSONObj size: {len(raw)} (0x{len(raw):X}) is invalid. Size must be between 0 and "
+            f"{DOCUMENT_INTERNAL_BYTES_MAX}(16MB)",
+        )
 
 
 def with_document(event: Document, document: Document | None) -> Document:

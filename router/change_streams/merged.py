@@ -14,9 +14,9 @@ from psdb_base import bson_codec, resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import Env
-from psdb_query.event_pipeline import EventPipeline, with_document
+from psdb_query.event_pipeline import EventPipeline, check_size, with_document
 from psdb_query.stages.model import Run
-from psdb_router.change_streams.shard_stream import ShardStream
+from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.reads.aggregation import RouterPorts, read_all
 from psdb_server.operations import Operation
 
@@ -75,7 +75,9 @@ class MergedEvents:
                 return []
             await self.check_shards()
             shown = await self._shown([raw for _, raw in taken])
-            self._given = taken[-1][0]
+            for raw in shown:
+                check_size(raw)
+            self._given = max([taken[-1][0], self._given, *map(token_of, shown[-1:])])
             if shown or self.exhausted:
                 return shown
             op.check()
@@ -141,7 +143,7 @@ class MergedEvents:
                 for event in events
             ]
         shown = await pipeline.run(events, Run(self._ports, self._env))
-        return [bson_codec.encode(event) for event in shown]
+        return [bson_codec.encode(event) for event in shown if event["_id"]["_data"] > self._given]
 
     async def _look_up(self, event: Document) -> Document | None:
         """Return the document that an update was about, on whichever shard it is now."""

@@ -13,7 +13,7 @@ from psdb_base.values import Document
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.change_stream import NAME, refuse_level
 from psdb_router.change_streams.merged import MergedEvents, check_here, shards_changed
-from psdb_router.change_streams.shard_stream import ShardStream
+from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.reads import queries
 from psdb_router.reads.aggregation import RouterPorts
 from psdb_router.servers.passthrough import Passthrough
@@ -59,6 +59,10 @@ async def open_stream(request: Request) -> Any:
     pipeline = EventPipeline(body["pipeline"], context, request.db, name)
     ports = RouterPorts(router, Passthrough.of(request))
     ns = f"{request.db}.{name or '$cmd.aggregate'}"
+    if pipeline.wanted.after is None and pipeline.wanted.start is None:
+        # "Now" is behind what was written through other routers: the replies tell the time.
+        for _, channel in shards:
+            await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
     start = _start(router, pipeline)
     source = MergedEvents(ports, pipeline, env, start["token"])
     try:
@@ -67,6 +71,10 @@ async def open_stream(request: Request) -> Any:
     except BaseException:
         await source.close()
         raise
+
+
+def _preference(body: Document) -> Document:
+    return {name: body[name] for name in ("$readPreference",) if name in body}
 
 
 def _check_history(router: Router, body: Document) -> None:
@@ -91,8 +99,10 @@ def _start(router: Router, pipeline: EventPipeline) -> Document:
     """Return the token that all shards begin after, and how their stage says so."""
     wanted = pipeline.wanted
     if wanted.after is not None:
-        token = resume_tokens.document(wanted.after.data)
-        return {"token": wanted.after.data, "stage": {"startAfter": token}}
+        data = wanted.after.data
+        if wanted.after.fragment is not None:
+            data = resume_tokens.fragment_token(data, wanted.after.fragment)
+        return {"token": data, "stage": {"startAfter": resume_tokens.document(data)}}
     time = wanted.start
     if time is None:
         time = number_of(router.clock.now) + 1
@@ -155,6 +165,8 @@ async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes
     source = cursor.source
     assert isinstance(source, MergedEvents)
     cursor_id, token = cursor.id, source.resume_token
+    if cursor.pending and batch:  # the reply has no room for all that the source has given
+        token = token_of(batch[-1])
     if cursor.exhausted:
         cursor_id = 0
         await router.cursors.end(cursor)

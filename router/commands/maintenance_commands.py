@@ -106,7 +106,23 @@ async def profile(request: Request) -> Reply:
     return reply
 
 
+async def append_oplog_note(request: Request) -> Reply:
+    """Have every shard log a note, later than all that this router has heard of."""
+    router, body = router_of(request), request.body
+    names = ("data", "maxClusterTime", "writeConcern")
+    given: Document = {key: body[key] for key in names if key in body}
+    replies = await router.on_all_shards("admin", {
+        "appendOplogNote": 1, **given, "$clusterTime": {"clusterTime": router.clock.now},
+    })
+    failed = {key: one[key] for _, one in replies for key in ("writeConcernError",) if key in one}
+    return {"raw": {shard: {"ok": 1.0} for shard, _ in replies}, **failed}
+
+
 COMMANDS = (
+    Command(
+        "appendOplogNote", append_oplog_note, strict=False, admin_only=True, write_concern=True,
+        help="Add a no-op entry to the oplog of every shard.",
+    ),
     Command("compact", compact, strict=False, help="Of members only."),
     Command(
         "fsync", fsync, FSYNC_FIELDS, admin_only=True,

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from psdb_store.records.record import Record
 
 CONCERNS: Final = ("settings", "ReadWriteConcernDefaults")
+OPLOG_NOTE: Final = ("oplogNotes", "latest")
 WRITE_BLOCK: Final = ("user_writes_critical_sections", "")
 PARAMETERS: Final = "clusterParameters"
 DEFAULT_MAX_TIME: Final = (PARAMETERS, "defaultMaxTimeMS")

@@ -10,7 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.values import Document
 from psdb_query.context import Env
-from psdb_query.event_pipeline import EventPipeline, with_document
+from psdb_query.event_pipeline import EventPipeline, check_size, with_document
 from psdb_query.stages.change_stream import ChangeStream
 from psdb_query.stages.model import Run
 from psdb_server.operations import Operation
@@ -25,6 +25,8 @@ from psdb_world.hybrid_clock import number_of
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
+_PART_BYTES_MAX: Final = 47_000_000
+"""Of an event on its way to a router, whose stages may make it smaller: what a message holds."""
 _SCANNED_MAX: Final = 4096
 """Entries that one fetch looks at without finding any event, so that time limits are kept."""
 
@@ -163,9 +165,9 @@ class ChangeStreamSource:
             events.append(end)
         for event in await pipeline.run(events, Run(self._ports, self._env)):
             data = event["_id"]["_data"]
-            if data > self._floor:
+            if data > self._floor or self._is_part:  # the router splits it, and drops what it gave
                 raw = bson_codec.encode(event)
-                check_size(raw)
+                check_size(raw, _PART_BYTES_MAX if self._is_part else DOCUMENT_INTERNAL_BYTES_MAX)
                 self._ready.append((data, raw))
 
     def _shown(self, change: Change) -> Document:
@@ -230,16 +232,6 @@ def feed_of(member: Member) -> Feed:
     feed = member.change_feed
     assert feed is not None, "the member has begun"
     return feed
-
-
-def check_size(raw: bytes) -> None:
-    """Raise 10334 for an event that is too large for a document, and was not split."""
-    if len(raw) > DOCUMENT_INTERNAL_BYTES_MAX:
-        raise MongoError(
-            Code.BSON_OBJECT_TOO_LARGE,
-            f"BSONObj size: {len(raw)} (0x{len(raw):X}) is invalid. Size must be between 0 and "
-            f"{DOCUMENT_INTERNAL_BYTES_MAX}(16MB)",
-        )
 
 
 async def begin(

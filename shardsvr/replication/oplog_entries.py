@@ -15,6 +15,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.values import Document
+from psdb_shardsvr.catalogue.settings import OPLOG_NOTE
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
 from psdb_world.hybrid_clock import number_of, time_of
@@ -90,6 +91,8 @@ def _operation(effect: Effect) -> Document:
         shown["fromMigrate"] = True
     if effect.op == "c":
         return _command(effect, shown)
+    if effect.ns == f"config.{OPLOG_NOTE[0]}" and effect.document:
+        return {"op": "n", "ns": "", "o": effect.document.get("data", {})}
     if effect.op == "i":
         return {**shown, "o": effect.document, "o2": effect.document_key}
     if effect.op == "d":

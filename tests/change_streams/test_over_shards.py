@@ -15,7 +15,9 @@ from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
 from cluster.up import Cluster
+from psdb.testing import ShardedCluster
 from servers import Server
+from sharding.writers import code_of
 
 Db = Database[dict[str, Any]]
 KEYS = 60
@@ -246,3 +248,43 @@ def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> Non
             with pytest.raises(OperationFailure) as caught, things.watch(**start):
                 pass
             assert caught.value.code == 286
+
+
+def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
+    things = client.large.create_collection("c", changeStreamPreAndPostImages={"enabled": True})
+    things.insert_one({"_id": 1, "a": "x" * 9_000_000})
+    split = [{"$changeStreamSplitLargeEvent": {}}]
+    wanted = {"full_document": "required", "full_document_before_change": "required"}
+    with things.watch(split, **wanted) as stream, things.watch(**wanted) as whole:
+        things.update_one({"_id": 1}, {"$set": {"b": 1}})
+        first, between, second = next(stream), stream.resume_token, next(stream)
+        assert code_of(next, whole) == 10334
+    assert [part["splitEvent"]["fragment"] for part in (first, second)] == [1, 2]
+    things.insert_one({"_id": 2})
+    with things.watch(split, resume_after=between, **wanted) as again:
+        assert next(again)["_id"] == second["_id"]
+    with things.watch(split, resume_after=stream.resume_token, **wanted) as again:
+        assert next(again)["documentKey"] == {"_id": 2}
+    client.drop_database("large")
+
+
+def test_a_new_stream_begins_behind_what_other_routers_wrote():
+    with (
+        ShardedCluster(routers=2) as cluster,
+        MongoClient(cluster.routers[0]) as one, MongoClient(cluster.routers[1]) as other,
+    ):
+        for number in range(5):
+            other.late.c.insert_one({"before": number})
+            with one.watch() as stream:
+                other.late.c.insert_one({"_id": number})
+                assert next(stream)["documentKey"] == {"_id": number}
+
+
+def test_a_note_goes_into_the_log_of_every_shard():
+    with ShardedCluster() as cluster:
+        admin = cluster.client().admin
+        times = [admin.command("appendOplogNote", data={"a": 1})["operationTime"] for _ in "12"]
+        assert code_of(admin.command, "appendOplogNote", data={}, maxClusterTime=times[0]) == 209
+        for (address,) in cluster.shards.values():
+            with MongoClient(address) as shard:
+                assert len(list(shard.local["oplog.rs"].find({"op": "n", "o": {"a": 1}}))) == 2
