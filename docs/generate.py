@@ -55,7 +55,6 @@ SECTIONS: Final = {
 
 PARTLY: Final[dict[str, dict[str, str]]] = {
     "stages": {
-        "$listSampledQueries": "always empty: there is no `configureQueryAnalyzer`",
         "$queryStats": "always empty, as with MongoDB's default `internalQueryStatsRateLimit` of 0",
     },
     "auth": {},
@@ -70,6 +69,8 @@ PARTLY: Final[dict[str, dict[str, str]]] = {
         "setClusterParameter": "`defaultMaxTimeMS`, `changeStreamOptions`, `changeStreams`, "
         "`pauseMigrationsDuringMultiUpdates`",
         "collMod": "of an index: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",
+        "analyzeShardKey": "on routers",
+        "configureQueryAnalyzer": "on routers",
         "createSearchIndexes": "answers as a server without Atlas Search does",
         "dropSearchIndex": "answers as a server without Atlas Search does",
         "getParameter": "the parameters PSDB has",
@@ -90,8 +91,6 @@ PARTLY: Final[dict[str, dict[str, str]]] = {
         "serverStatus sections (connections, opcounters, mem, network, metrics, repl, locks, "
         "wiredTiger)": "those that mean something here",
         "hot backup ($backupCursor)": "`psdb backup`",
-        "mongoexport / mongoimport work": "`psdb export` and `psdb import` in their formats; those "
-        "of MongoDB were not tried",
         "profiler levels 0-2 with slowms, sampleRate, filter": "on members; without `queryHash`, "
         "lock and CPU times",
         "shutdown, SIGTERM, quiesce mode": "`shutdown` and SIGTERM",
@@ -118,6 +117,7 @@ BY_HAND: Final[dict[str, tuple[str, ...]]] = {
         "insert", "update", "replace", "delete", "drop", "rename", "dropDatabase", "invalidate",
         "create", "createIndexes", "dropIndexes", "modify", "resumeAfter", "startAfter",
         "updateDescription.truncatedArrays", "disambiguatedPaths", "wallTime",
+        "shardCollection", "reshardCollection", "refineCollectionShardKey",
         "postBatchResumeToken", "error label ResumableChangeStreamError",
     ),
     "ops": (
@@ -130,7 +130,7 @@ BY_HAND: Final[dict[str, tuple[str, ...]]] = {
         "query settings",
         "journal / crash recovery",
         "TTL monitor",
-        "GridFS",
+        "GridFS", "mongodump / mongorestore work", "mongoexport / mongoimport work",
     ),
     "replication": (
         "primary election", "initial sync", "majority commit point",
@@ -155,7 +155,7 @@ BY_HAND: Final[dict[str, tuple[str, ...]]] = {
         "change streams over several shards", "transactions over several shards",
         "chunks and splitting", "chunk migration", "balancer", "balancing window", "zones",
         "movePrimary", "refine the shard key", "add and drain a shard", "orphan clean-up",
-        "jumbo chunks",
+        "jumbo chunks", "resharding", "moveCollection / unshardCollection", "config shard",
         "config.shards", "config.databases", "config.collections", "config.chunks", "config.tags",
         "config.mongos", "config.changelog", "config.settings", "config.version",
     ),
@@ -163,7 +163,6 @@ BY_HAND: Final[dict[str, tuple[str, ...]]] = {
 """What is supported and stands in no table, since it is no name that a client sends."""
 
 WHY: Final[dict[str, str]] = {
-    "mongodump / mongorestore work": "not tried",
     "arbiters": "refused: they vote for data that they do not have",
     "chained replication": "every member replicates from the primary",
     "delayed members": "refused",
@@ -171,12 +170,11 @@ WHY: Final[dict[str, str]] = {
     "replSetAbortPrimaryCatchUp": "refused: a new primary has nothing to catch up",
     "replSetMaintenance": "refused: hide the member instead",
     "replSetSyncFrom": "refused: every member replicates from the primary",
-    "sharding": "collections cannot be moved or sharded anew yet",
-    "test only": "there are no fail points yet",
 }
 """Why a name, or those of a group or section, are not there; nothing said: not written yet."""
 
 OF_MEMBERS: Final = (
+    "applyOps",
     "cleanupOrphaned", "cloneCollectionAsCapped", "compact", "dbHash", "lockInfo", "reIndex",
     "replSetFreeze", "replSetGetConfig", "replSetGetStatus", "replSetInitiate", "replSetReconfig",
     "replSetResizeOplog", "replSetStepDown", "shardingState", "top",

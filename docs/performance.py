@@ -72,6 +72,12 @@ COMING_BACK: Final = """
 clients go on writing. The longest turn of the primary's event loop, in time of the processor, is
 what a client may have to wait for it. The machine was loaded.
 """
+COPIES: Final = """
+## Live copies
+
+`.venv/bin/python bench/copies.py`: 100,000 documents of 200 bytes are copied while one client
+updates them as fast as it can. *Held back* is the longest time without an answered write.
+"""
 STREAMS: Final = """
 ## Change streams
 
@@ -110,6 +116,7 @@ def page() -> str:
         _transactions(read("transactions")), _storage(read("storage")),
         _pipelines(read("pipelines")), _filters(read("filters")), _coming_back(read("come_back")),
         _streams(read("streams")),
+        _copies(read("copies")),
         _memory(read("memory")),
     ))
 
@@ -229,6 +236,18 @@ def _streams(results: Figures) -> str:
     return head + table("streams | median | 99th percentile", rows)
 
 
+def _copies(results: Figures) -> str:
+    rows = [
+        [
+            name, f"{one['documents_per_second']:,}",
+            f"{one['writes_before']:,} → {one['writes_meanwhile']:,}", f"{one['held_ms']:,} ms",
+        ]
+        for name, one in results.items()
+    ]
+    head = "copy | documents a second | writes a second, before → meanwhile | held back"
+    return COPIES + table(head, rows)
+
+
 def _memory(results: Figures) -> str:
     memory, pauses = results["memory"], results["collections"]
     rounds = memory["rounds"]
@@ -251,7 +270,7 @@ def headline() -> str:
     """Return what the README repeats of the pages with figures."""
     results = read("results")
     find, insert, start = results["find_one"], results["insert_one"], results["start"]
-    passed, ran, rest = _suite()
+    passed, ran = _suite()
     speed = (
         f"- **Speed.** Through pymongo a `find_one` by `_id` takes {find['psdb_us']:,.0f} µs and "
         f"an `insert_one`, on disk when it returns, {insert['psdb_us']:,.0f} µs: "
@@ -261,19 +280,19 @@ def headline() -> str:
     )
     suite = (
         f"- **Compatibility.** Of PyMongo's own tests that a replica set can run, {passed} of "
-        f"{ran} pass, {rest} % without those of transactions, change streams and snapshot reads."
+        f"{ran} pass."
     )
     wrapped = [textwrap.fill(line, 118, subsequent_indent="  ") for line in (speed, suite)]
     return "\n".join([*wrapped, ""])
 
 
-def _suite() -> tuple[str, str, str]:
+def _suite() -> tuple[str, str]:
     """Return what of PyMongo's tests passes on a replica set, as the page of the suites says."""
     text = (ROOT / "docs/compatibility-suites.md").read_text(encoding="utf-8")
     chapter = text.split("--replset rs0", 1)[1]
-    found = re.search(r"\*\*(\d+) of (\d+) tests .*?; ([\d.]+) % without", chapter)
+    found = re.search(r"\*\*(\d+) of (\d+) tests", chapter)
     assert found, "docs/compatibility-suites.md has no total for the replica set"
-    return found[1], found[2], found[3]
+    return found[1], found[2]
 
 
 def with_headline(readme: str, lines: str) -> str:

@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 from typing import Any
 
+import dns.resolver
 import pytest
 
 _PATH = Path(os.environ["COMPAT_RECORD"])
@@ -24,6 +25,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "asyncio: of the plugin that only the async half needs")
+    dns.resolver.resolve = _no_such_name
+
+
+def _no_such_name(*_arguments: Any, **_options: Any) -> Any:
+    """Stand in for the Internet's DNS, which some of the suite's tests would ask."""
+    raise dns.resolver.NXDOMAIN
 
 
 def _write(row: dict[str, Any]) -> None:

@@ -1,0 +1,53 @@
+"""Reshardings under faults, from seeds; and rules left out, which must be noticed."""
+
+from __future__ import annotations
+
+import pytest
+
+from psdb_configsvr.resharding.transfer import Transfer
+from psdb_shardsvr.resharding import donor
+from sim.resharding import KINDS, scenario
+from sim.workload import Violation
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_nothing_is_lost_or_there_twice():
+    results = [scenario(seed).run() for seed in range(3)]
+    assert any(result.changes.get(kind) for result in results for kind in KINDS)
+
+
+def without_the_changes(patch):
+    async def skip(engine, _collection, _batch, position):
+        position["entry"] = engine.log_end
+
+    patch.setattr(donor, "_add_changes", skip)
+
+
+def without_the_last_changes(patch):
+    finish = Transfer.finish
+
+    async def nothing():
+        return True
+
+    async def early(self):
+        self.step = nothing
+        await finish(self)
+
+    patch.setattr(Transfer, "finish", early)
+
+
+def with_orphans(patch):
+    make = donor.Batch.__init__
+    patch.setattr(donor.Batch, "__init__", lambda self, plan: make(
+        self, {"key": plan["key"], "chunks": plan["chunks"]}
+    ))
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("plant", [without_the_changes, without_the_last_changes, with_orphans])
+def test_a_rule_that_is_left_out_is_noticed(plant, monkeypatch):
+    plant(monkeypatch)
+    with pytest.raises(Violation):
+        all(scenario(seed).run() for seed in range(60))
