@@ -96,7 +96,7 @@ async def blocks(disk: Disk, path: str, size: int, block_bytes: int) -> AsyncIte
     try:
         offset, rest = 0, b""
         while offset < size:
-            want = min(block_bytes, size - offset)
+            want = min(max(block_bytes, len(rest)), size - offset)
             piece = await disk.submit(THREAD, _reader(file, offset, want))
             if not piece:
                 break

@@ -85,7 +85,9 @@ class SegmentReader:
         rest = b""
         lines: list[bytes] = []
         while offset < segment.size:
-            block = await self._disk.submit(READ_THREAD, self._reader(path, offset, block_bytes))
+            # Blocks grow with a line that has no end yet: its beginning is copied for each.
+            size = max(block_bytes or self._block_bytes, len(rest))
+            block = await self._disk.submit(READ_THREAD, self._reader(path, offset, size))
             pieces = (rest + block).split(b"\n")
             start = offset - len(rest)
             rest = pieces.pop()
@@ -103,9 +105,7 @@ class SegmentReader:
                 break
         return lines
 
-    def _reader(self, path: str, offset: int, block_bytes: int) -> Callable[[], bytes]:
-        size = block_bytes or self._block_bytes
-
+    def _reader(self, path: str, offset: int, size: int) -> Callable[[], bytes]:
         def work() -> bytes:
             file = self._disk.open(path)
             try:

@@ -16,6 +16,7 @@ from psdb_base.order import key
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.engine import Engine, StoreOptions
+from psdb_store.log.segment_reader import SegmentReader
 from psdb_world.ports import World
 from simdisk import SimDisk
 from store_kit import DBPATH, by_id, check_consistent, check_lines, open_engine, put, run, state_of
@@ -694,3 +695,21 @@ def test_a_small_window_of_the_log_takes_small_segments() -> None:
         await engine.close()
 
     run(main, SimDisk())
+
+
+def test_a_long_line_is_read_in_growing_blocks(monkeypatch):
+    sizes, reader = [], SegmentReader._reader
+
+    def counted(self, path, offset, size):
+        sizes.append(size)
+        return reader(self, path, offset, size)
+
+    async def body(engine, c):
+        index = await put(engine, c, {"_id": 1, "x": "\0" * 4_000_000})
+        await put(engine, c, {"_id": 2})
+        monkeypatch.setattr(SegmentReader, "_reader", counted)
+        (entry,) = await engine.log_reader.read(index - 1, 1)
+        assert len(entry.effects[0].document["x"]) == 4_000_000
+        assert 0 < len(sizes) < 14
+
+    scenario(body)
