@@ -20,6 +20,7 @@ from psdb import tables
 from psdb.connecting import arguments
 from psdb.exporting import FORMATS, ToolError, names_of, open_collection
 from psdb.progress import Progress
+from psdb.table_cells import Cells
 from psdb.text_files import open_text, why_not
 
 _BATCH: Final = 1000
@@ -35,6 +36,9 @@ def import_(options: argparse.Namespace) -> int:
     _complete(options, Path(name) if name else None)
     if options.collection is None:
         sys.stderr.write("psdb import: name the collection with --collection\n")
+        return 2
+    if options.columnsHaveTypes and options.type == "json":
+        sys.stderr.write("psdb import: --columnsHaveTypes is for CSV and TSV\n")
         return 2
     tally = Tally()
     failure: Exception | None = None
@@ -218,19 +222,14 @@ def _rows(source: TextIO, options: argparse.Namespace) -> Iterator[dict[str, Any
         header, table = tables.header_of(table)
     elif not names:
         raise ToolError("must specify --fields or --headerline to import this file type")
-    # Who parts cells with semicolons has the comma for fractions, unless told otherwise.
-    comma = options.decimal == "," or (options.decimal is None and separator == ";")
+    cells = Cells(options, separator)
     for row in table:
-        document: dict[str, Any] = {}
-        cells = header.of(row) if header is not None else _by_place(names, row)
-        for name, cell in cells:
-            if cell or not options.ignoreBlanks:
-                try:
-                    value = tables.value_of(cell, decimal_comma=comma, sure=bool(options.decimal))
-                except ValueError as error:
-                    raise tables.TableError(row[0], f"{name}: {error}") from None
+        values = cells.read(row[0], header.of(row) if header is not None else _by_place(names, row))
+        if values is not None:
+            document: dict[str, Any] = {}
+            for name, value in values:
                 _put(document, name, value, row[0])
-        yield document
+            yield document
 
 
 def _by_place(names: list[str], row: tables.Row) -> Iterator[tuple[str, str]]:

@@ -80,6 +80,10 @@ def _add_import(commands: Any) -> None:
     into.add_argument("--jsonArray", action="store_true", help="the file is one array")
     into.add_argument("--headerline", action="store_true", help="the first line names the fields, "
                       "as it does in a file named .csv or .tsv without --type and --fields")
+    into.add_argument("--columnsHaveTypes", action="store_true",
+                      help="columns are named as zip.string() or day.date(2006-01-02)")
+    into.add_argument("--parseGrace", choices=("autoCast", "skipField", "skipRow", "stop"),
+                      default="stop", help="for a cell that is not of its type (%(default)s)")
     into.add_argument("--ignoreBlanks", action="store_true", help="leave out empty values of CSV")
     into.add_argument("--delimiter", metavar="CHARACTER",
                       help="what parts the cells; else the file shows it")

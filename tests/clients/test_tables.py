@@ -89,3 +89,24 @@ def test_numbers_where_the_form_is_certain() -> None:
         0.5, -3, 4, 1000.0, 0.1, "00", "1_000", "0x10", "nan", "inf", 1.0,
         "9223372036854775808", "1.2.3", 0,
     ]
+
+
+@pytest.mark.parametrize("row", ['x,"1,200",a', "x,n/a,a", "x,(3.5),a", "Total,7,", "```"])
+def test_what_looks_meant_otherwise_is_told(row, capsys):
+    clean = "name,price,code\nlamp,1.5,a\n"
+    read(clean)
+    assert not capsys.readouterr().err
+    assert len(read(f"{clean}{row}\n{row}\n")) == 3
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert "line 3" in warning
+
+
+@pytest.mark.parametrize(("grace", "rest"), [
+    ("autoCast", [{"n": 2**31, "x": 1.0}]), ("skipField", [{"x": 1.0}]), ("skipRow", []),
+])
+def test_a_cell_that_is_not_of_its_type(grace, rest):
+    table = f"n.int32();x.double()\n007;1.200,5\n{2**31};1\n"
+    found = read(table, "--columnsHaveTypes", "--parseGrace", grace)
+    assert found == [{"n": 7, "x": 1200.5}, *rest]
+    with pytest.raises(ValueError, match="line 3: n: '2147483648' is no int32"):
+        read(table, "--columnsHaveTypes")
