@@ -51,6 +51,9 @@ _UPDATE: Final = _on(On.COLLECTION, "update", "insert", "bypassDocumentValidatio
 _OUTPUT: Final = _on(On.OUTPUT, "insert", "update", "remove", "bypassDocumentValidation")
 
 NEEDS: Final[dict[str, Needs]] = {
+    "_mergeAuthzCollections": _on(
+        On.EVERYTHING, "createRole", "createUser", "dropRole", "dropUser", "grantRole", "revokeRole"
+    ),
     "_psdbBackupBegin": _on(On.CLUSTER, "fsync") + _on(On.EVERYTHING, "find"),
     "_psdbBackupEnd": _on(On.CLUSTER, "fsync"),
     "_psdbBackupRead": _on(On.EVERYTHING, "find"),

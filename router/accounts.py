@@ -83,7 +83,7 @@ _TEXT: Final = (
     "grantRolesToRole", "grantRolesToUser", "revokePrivilegesFromRole", "revokeRolesFromRole",
     "revokeRolesFromUser", "updateRole", "updateUser",
 )
-_OTHERS: Final = ("dropAllRolesFromDatabase", "dropAllUsersFromDatabase")
+_OTHERS: Final = ("_mergeAuthzCollections", "dropAllRolesFromDatabase", "dropAllUsersFromDatabase")
 
 COMMANDS = (
     *(

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 USERS: Final = "system.users"
 ROLES: Final = "system.roles"
+_SCHEMA: Final[Document] = {"_id": "authSchema", "currentVersion": 5}
+"""Without it `mongorestore` takes no users of a dump."""
 _MANY: Final = 1_000_000
 
 
@@ -90,6 +92,13 @@ class AccountStore:
 
     async def ready(self, kind: str) -> Collection:
         """Return a collection that may be written to at once, making it where it is not there."""
+        versions = await self._collection("system.version")
+        if versions.by_id(order.key(_SCHEMA["_id"])) is None:
+            with self.unit() as unit:
+                unit.put(versions, _SCHEMA)
+        return await self._collection(kind)
+
+    async def _collection(self, kind: str) -> Collection:
         from psdb_shardsvr.catalogue.collections import collection_for_write, create_quietly
 
         if self._member.engine.collection("admin", kind) is None:

@@ -5,16 +5,22 @@ from __future__ import annotations
 import datetime
 import os
 import shutil
+import socket
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
+from bson import encode
 from pymongo import MongoClient
 
 from cluster.up import Cluster
+from replication_kit import free_ports
 from servers import ROOT, Server
+from sharding.writers import wait_until
 
 PATH = f"{os.environ['PATH']}{os.pathsep}{ROOT / '.tools/bin'}"
 KINDS = {
@@ -117,3 +123,77 @@ def test_figures(uri: str) -> None:
     assert "net_in" in tool("mongostat", uri, "-n", "1")
     if "replicaSet" in uri:  # MongoDB's routers have no `top` either
         assert "tools.plain" in tool("mongotop", uri, "-n", "1")
+
+
+def test_typed_columns_are_read_as_mongoimport_reads_them(server, tmp_path):
+    cells = {
+        "a.b.string()": "12", "c.int32()": "7", "d.int64()": "7", "e.double()": "7",
+        "f.decimal()": "1.10", "g.boolean()": "TRUE", "h.binary(hex)": "0aff", "i.auto()": "2.5",
+        "j.date(02.01.2006 15:04)": "31.01.2024 17:05",
+        "k.date_go(2006-01-02T15:04:05Z07:00)": "2024-01-31T17:05:09+02:00",
+        "l.date_ms(yyyy-MM-dd H:mm:ss)": "2024-01-31 17:05:09",
+        "m.date_oracle(YYYY-MM-DD HH24:MI:SS)": "2024-01-31 17:05:09", "_id.int32()": "1",
+    }
+    file = tmp_path / "typed.csv"
+    file.write_text(f"{','.join(cells)}\n{','.join(cells.values())}\n")
+    flags = ["-d", "typed", "--type", "csv", "--headerline", "--columnsHaveTypes", str(file)]
+    tool("mongoimport", server.uri, "-c", "theirs", *flags)
+    ours = [sys.executable, "-m", "psdb", "import", "--uri", server.uri, "-c", "ours"]
+    subprocess.run([*ours, *flags], check=True)
+    with MongoClient(server.uri) as client:
+        assert encode(client.typed.ours.find_one()) == encode(client.typed.theirs.find_one())
+        client.drop_database("typed")
+
+
+def test_users_come_back_from_a_dump_and_from_a_backup(tmp_path):
+    def uri(server, user):
+        return f"mongodb://{user}:secret@127.0.0.1:{server.port}/"
+
+    def first_user(server, name):
+        with MongoClient(server.uri) as client:
+            client.admin.command("createUser", name, pwd="secret", roles=["root"])
+
+    psdb, backup = [sys.executable, "-m", "psdb"], str(tmp_path / "backup")
+    with Server.up(tmp_path / "old", "--auth") as old:
+        first_user(old, "ada")
+        with MongoClient(uri(old, "ada")) as client:
+            client.shop.c.insert_one({"_id": 1})
+            inherited = ["dbOwner", {"role": "read", "db": "shop"}]
+            client.admin.command("createRole", "clerk", privileges=[], roles=inherited)
+            client.admin.command("createUser", "eve", pwd="secret", roles=["clerk"])
+        tool("mongodump", uri(old, "ada"), "--out", str(tmp_path / "dump"))
+        subprocess.run([*psdb, "backup", "--uri", uri(old, "ada"), backup], check=True)
+    subprocess.run([*psdb, "restore", backup, "--dbpath", tmp_path / "restored"], check=True)
+    for folder in ("restored", "new"):
+        with Server.up(tmp_path / folder, "--auth") as server:
+            if folder == "new":
+                first_user(server, "bob")
+                shutil.rmtree(tmp_path / "dump/config")  # as mongorestore asks of any router's
+                tool("mongorestore", uri(server, "bob"), str(tmp_path / "dump"))
+            with MongoClient(uri(server, "eve")) as client:
+                assert client.shop.c.find_one() == {"_id": 1}
+                merge = {"_mergeAuthzCollections": 1, "db": "", "tempUsersCollection": "admin.x"}
+                assert client.admin.command(merge, check=False)["code"] == 13
+
+
+@pytest.mark.skipif(not shutil.which("mongodb_exporter"), reason="Percona's exporter is missing")
+def test_perconas_exporter(uri):
+    (port,) = free_ports(1)
+    flags = [f"--mongodb.uri={uri}", f"--web.listen-address=127.0.0.1:{port}", "--collect-all"]
+    flags += ["--no-mongodb.direct-connect", "--compatible-mode", "--discovering-mode"]
+    with subprocess.Popen(["mongodb_exporter", *flags], stderr=subprocess.PIPE) as exporter:
+        try:
+            wait_until(lambda: listens(port))
+            for _ in range(2):  # its first scrape switches the collectors on
+                with urlopen(f"http://127.0.0.1:{port}/metrics") as page:
+                    text = page.read().decode()
+        finally:
+            exporter.kill()
+            print(exporter.stderr.read().decode())
+    for name in ("mongodb_ss_opcounters{", "mongodb_ss_connections{", "mongodb_dbstats_objects{"):
+        assert name in text
+
+
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
