@@ -308,7 +308,28 @@ def write_page(results: dict[str, Any]) -> None:
              ("moveRange", "move_ms", 1), ("find with old routing", "refresh_ms", 1),
          )}, log_x=True,
     ))
-    (ROOT / "docs/scale.md").write_text(_page(results), encoding="utf-8")
+    (ROOT / "docs/scale.md").write_text(_page(results) + _growth(pictures), encoding="utf-8")
+
+
+def _growth(pictures: Path) -> str:
+    """Draw the results of `growth.py`, and return their section."""
+    parts = ["""
+## Ten times as much in one process
+
+`chrt -f 5 .venv/bin/python bench/growth.py`, against `psdb up` on a loaded machine.
+Microseconds and bytes of memory are for each
+document, collection or connection; `find_one` and `insert_one` are single requests beside them."""]
+    found = json.loads((ROOT / "bench/growth.json").read_text())
+    for name, rows in found.items():
+        parts.append(_table([name, *next(iter(rows.values()))], [
+            [f"{value:,}" for value in (int(count), *row.values())] for count, row in rows.items()
+        ]))
+    charts.write(pictures / "scale-growth.svg", charts.line_chart(
+        "What one more costs", "how many there are", "µs",
+        {name: [(float(count), next(iter(row.values()))) for count, row in rows.items()]
+         for name, rows in found.items()}, log_x=True, log_y=True,
+    ))
+    return "\n\n".join([*parts, "![growth](pictures/scale-growth.svg)\n"])
 
 
 def _page(results: dict[str, Any]) -> str:

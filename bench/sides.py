@@ -23,8 +23,8 @@ def timed(work: Callable[[], Any], count: int) -> float:
 class Side:
     """One server, with the operations to be measured."""
 
-    def __init__(self, port: int) -> None:
-        self.client: MongoClient[Any] = MongoClient("127.0.0.1", port)
+    def __init__(self, port: int, **options: Any) -> None:
+        self.client: MongoClient[Any] = MongoClient("127.0.0.1", port, **options)
         self.db = self.client.bench
         self.next_id = 0
         self.next_point = 0

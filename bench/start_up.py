@@ -3,7 +3,8 @@
     .venv/bin/python bench/start_up.py [RUNS]
 
 Prints the table of docs/testing.md. Each figure is the least of the runs, each run a new Python
-process: from the call to the first answered `ping`. mongomock is measured where it is installed.
+process: from the call to the first answered `ping`. mongomock is measured where it is installed,
+mongo-java-server where its jars are on `CLASSPATH`.
 """
 
 from __future__ import annotations
@@ -62,6 +63,37 @@ began = time.perf_counter()
 mongomock.MongoClient().test.c.find_one()
 print(json.dumps([first, time.perf_counter() - began, 0]))
 """
+_JAVA: Final = """
+import bson, json, os, re, socket, struct, subprocess, tempfile, time
+from pathlib import Path
+SOURCE = '''
+import de.bwaldvogel.mongo.MongoServer;
+import de.bwaldvogel.mongo.backend.memory.MemoryBackend;
+class Peer { public static void main(String[] arguments) throws Exception {
+  do System.out.println("port " + new MongoServer(new MemoryBackend()).bind().getPort());
+  while (System.in.read() > 0);
+} }'''
+
+def answered(java, began):
+    port = int(next(line for line in java.stdout if line.startswith(b"port "))[5:])
+    body = bson.encode({"ping": 1, "$db": "admin"})
+    with socket.create_connection(("localhost", port)) as link:
+        link.sendall(struct.pack("<5ib", 21 + len(body), 1, 0, 2013, 0, 0) + body)
+        assert link.recv(100)
+    return time.perf_counter() - began
+
+with tempfile.TemporaryDirectory() as folder:
+    path = folder + ":" + os.environ["CLASSPATH"]
+    Path(folder, "Peer.java").write_text(SOURCE)
+    subprocess.run(["javac", folder + "/Peer.java"], check=True)
+    began, pipe = time.perf_counter(), subprocess.PIPE
+    java = subprocess.Popen(["java", "-cp", path, "Peer"], stdin=pipe, stdout=pipe, bufsize=0)
+    first = answered(java, began)
+    memory = re.search(r"Pss: +([0-9]+)", Path(f"/proc/{java.pid}/smaps_rollup").read_text())
+    java.stdin.write(b"1")
+    print(json.dumps([first, answered(java, time.perf_counter()), int(memory[1]) / 1024]))
+    java.kill()
+"""
 
 
 def least(code: str, runs: int) -> list[float] | None:
@@ -89,6 +121,10 @@ def main() -> None:
     figures = least(_EMULATOR, runs)
     if figures is not None:
         print(f"| mongomock, import and first `find` | {figures[0]:.2f} s | {figures[1]:.2f} s | |")
+    figures = least(_JAVA, runs)
+    if figures is not None:
+        row = "| mongo-java-server with its JVM; it has no sets | {:.2f} s | {:.2f} s | {:.0f} MB |"
+        print(row.format(*figures))
 
 
 if __name__ == "__main__":

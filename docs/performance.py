@@ -78,6 +78,12 @@ COPIES: Final = """
 `.venv/bin/python bench/copies.py`: 100,000 documents of 200 bytes are copied while one client
 updates them as fast as it can. *Held back* is the longest time without an answered write.
 """
+LOGINS: Final = """
+## Users
+
+`.venv/bin/python bench/logins.py`: a client that connects, logs in and leaves takes {login_ms} ms
+of the server's event loop. Requests to `psdb up --auth`, in turns with those to one without:
+"""
 STREAMS: Final = """
 ## Change streams
 
@@ -117,6 +123,7 @@ def page() -> str:
         _pipelines(read("pipelines")), _filters(read("filters")), _coming_back(read("come_back")),
         _streams(read("streams")),
         _copies(read("copies")),
+        _logins(read("logins")),
         _memory(read("memory")),
     ))
 
@@ -246,6 +253,14 @@ def _copies(results: Figures) -> str:
     ]
     head = "copy | documents a second | writes a second, before → meanwhile | held back"
     return COPIES + table(head, rows)
+
+
+def _logins(results: Figures) -> str:
+    rows = [
+        [f"`{name}`", f"{value:.2f}", f"{low:.2f} to {high:.2f}"]
+        for name, (value, low, high) in results["ratios"].items()
+    ]
+    return LOGINS.format(**results) + table("operation | ratio | with 99 %", rows)
 
 
 def _memory(results: Figures) -> str:

@@ -29,7 +29,12 @@ REPORT: Final = suite.ROOT / "docs" / "compatibility-suites.md"
 _INTRODUCTION: Final = f"""\
 The sync tests of PyMongo {suite.VERSION}, out of its source distribution, run by `make compat`
 against PSDB. *Not eligible* are tests that ask for another topology, version or feature.
-Each failure has its reason in `tests/compat/known_failures.txt`."""
+Each failure has its reason in `tests/compat/known_failures.txt`.
+
+The transaction tests of Node's driver 6.20 and of Java's 5.2.1, run by hand, have no failure: on a
+set of three 200 and 205 of them run, on two shards behind two routers 277 and 282."""
+_ROUTER_PORT: Final = 27740
+"""The suite looks for a second router at the next port."""
 _TESTS: Final = ("--setParameter", "enableTestCommands=1")
 TOPOLOGIES: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "default": ("`psdb up`", ()),
@@ -88,7 +93,8 @@ def _start(topology: str, dbpath: Path) -> Iterator[Callable[[], int]]:
             "--tlsCAFile", str(folder / "ca.pem"), "--tlsAllowConnectionsWithoutCertificates",
         )
     if flags:
-        with Cluster(dbpath, *flags) as cluster:
+        first = _ROUTER_PORT if topology == "sharded" else 0
+        with Cluster(dbpath, *flags, port=first) as cluster:
             yield lambda: int(cluster.processes()[0]["port"])
         return
     with Server.up(dbpath) as server:

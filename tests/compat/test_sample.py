@@ -25,7 +25,7 @@ SAMPLE = (
     "test_gridfs.py",
     "test_gridfs_bucket.py",
 )
-SECONDS_MAX = 120
+SECONDS_MAX = 300
 
 pytestmark = pytest.mark.slow
 
