@@ -146,7 +146,7 @@ def test_the_end_of_a_terminal_ends_it_cleanly_unless_nohup(tmp_path: Path, nohu
     kind = "SIG_IGN" if nohup else "SIG_DFL"  # whatever the tests themselves were started with
     first = f"import signal, runpy; signal.signal(signal.SIGHUP, signal.{kind})"
     server.program = ("-c", f"{first}; runpy.run_module('psdb', run_name='__main__')")
-    with server, MongoClient(server.uri) as client:
+    with server, MongoClient(server.uri, serverSelectionTimeoutMS=3000) as client:
         client.d.c.insert_one({})
         server.process.send_signal(signal.SIGHUP)
         if nohup:

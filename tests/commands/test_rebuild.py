@@ -158,7 +158,3 @@ def test_sharded_collections_are_not_made_capped(client: Any, db: Any) -> None:
     with pytest.raises(OperationFailure) as caught:
         db.command("convertToCapped", "c", size=1000)
     assert caught.value.code == 20
-    db.create_collection("series", timeseries={"timeField": "t", "metaField": "m"})
-    with pytest.raises(OperationFailure) as caught:
-        client.admin.command("shardCollection", db.series.full_name, key={"m": 1})
-    assert caught.value.code == 238

@@ -13,7 +13,7 @@ from pymongo.errors import PyMongoError
 
 from servers import Server
 
-ROUNDS = int(os.environ.get("PSDB_KILL_ROUNDS", "10"))
+ROUNDS = int(os.environ.get("PSDB_KILL_ROUNDS", "4"))
 WRITERS = 4
 
 

@@ -65,7 +65,7 @@ BANNED_CALLS = {
 }
 BANNED_IMPORTS = {
     "gc": {"psdb_world/collector.py"},
-    "os": REAL_WORLD | PROCESS | SCRIPTS | SYNC | TESTS | {"psdb/options.py"},
+    "os": REAL_WORLD | PROCESS | SCRIPTS | SYNC | TESTS | {"psdb/first_user.py", "psdb/options.py"},
     "pickle": set(),
     "random": {"psdb_world/ports.py"},
     "secrets": REAL_WORLD | SYNC,

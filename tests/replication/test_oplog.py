@@ -19,6 +19,7 @@ from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
 from cluster.up import Cluster, wait_until
+from servers import ROOT
 
 Client = MongoClient[dict[str, Any]]
 Db = Database[dict[str, Any]]
@@ -184,7 +185,7 @@ def test_an_oplog_applied_elsewhere_makes_the_same_database(
 
 
 def tool(name: str) -> str:
-    found = shutil.which(name, path=TOOLS or None)
+    found = shutil.which(name, path=TOOLS or None) or shutil.which(name, path=ROOT / ".tools/bin")
     if found is None:
         pytest.skip(f"{name} is not installed")
     return found

@@ -39,7 +39,7 @@ class Work:
 
 
 def table() -> RoutingTable:
-    routing: Any = RoutingTable(None, None)  # type: ignore[arg-type]
+    routing: Any = RoutingTable(None, None, None)  # type: ignore[arg-type]
     routing._known = {"db.c": "old", "db.d": "known"}
     return routing  # type: ignore[no-any-return]
 

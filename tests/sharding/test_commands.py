@@ -84,8 +84,6 @@ def test_shard_collection_errors(db: Any) -> None:
     with pytest.raises(OperationFailure) as caught:
         db.c.drop_index("a_1")
     assert caught.value.code == 370
-    for name in ("moveCollection", "unshardCollection", "reshardCollection", "analyzeShardKey"):
-        refused(client, 238, name, ns, toShard="shard0", key={"x": 1})
 
 
 def test_an_error_passed_on_tells_the_time_once(sharded: Any, db: Any) -> None:

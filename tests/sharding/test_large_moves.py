@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 from bson.binary import Binary
@@ -24,13 +25,15 @@ def test_changes_go_in_messages_of_bounded_size() -> None:
 
     donation = object.__new__(Donation)
     donation.id = Binary(b"i" * 16)
+    donation._part = SimpleNamespace(collection=SimpleNamespace(is_timeseries=False))
     donation._to_recipient = take  # type: ignore[assignment,method-assign]
     raws = [bson_codec.encode({"_id": n, "x": b"x" * 9_000_000}) for n in range(6)]
     removed = ["k" * 3_000_000 + str(n) for n in range(8)]
     image = b"x" * 1_000_000
     runs = pack_statements({n: {"n": n, "after": {"x": image}} for n in range(5)})
     sessions = [(SessionId(bytes([n]) * 16), n, runs) for n in range(8)]
-    asyncio.run(donation._send(raws, removed, sessions))
+    records = [SimpleNamespace(rid=rid, raw=raw) for rid, raw in enumerate(raws)]
+    asyncio.run(donation._send(records, removed, sessions))
     assert b"".join(bytes(one["documents"]) for one in sent) == b"".join(raws)
     assert [one["_id"] for command in sent for one in command["removed"]] == removed
     rows = [row for command in sent for row in command["sessions"]]

@@ -82,6 +82,7 @@ print(JSON.stringify(r));
 
 NO_HELPERS = ("constructor", "disableAutoSplit", "enableAutoSplit", "help", "toString")
 """What every object of the shell has, and two helpers that do nothing since 6.0.3."""
+NONE_UNDER_WAY = "NoSuchReshardCollection"
 needs_mongosh = pytest.mark.skipif(
     not MONGOSH.exists(), reason="mongosh is not there: run tests/tools.sh"
 )
@@ -108,10 +109,12 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
         "merger": [1, False, 1, True, False, True, True],
         "balancer": [1, "full", 1, "off"], "zone": [1, 1, 1, 1], "config": {"enabled": False},
         # Resharding is not there yet; what comes before it is done.
-        "distributed": "NotImplemented", "spread": [3],
+        "distributed": 0, "spread": [3],
         # Of the last four MongoDB 8.0 has none either, but for a shard that is there.
-        "refused": [*["NotImplemented"] * 7, *["CommandNotFound"] * 2, "Location40415",
-                    "OperationFailed"],
+        "refused": [
+            0, NONE_UNDER_WAY, NONE_UNDER_WAY, "NamespaceNotFound", NONE_UNDER_WAY, 0,
+            NONE_UNDER_WAY, *["CommandNotFound"] * 2, "Location40415", "OperationFailed",
+        ],
         "printed": "object",
     }
 

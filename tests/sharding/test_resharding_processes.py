@@ -91,3 +91,18 @@ def test_config_servers_as_a_shard(cluster):
 def test_the_config_server_of_one_process_as_a_shard(fresh_server):
     with MongoClient(fresh_server.uri) as client:
         there_and_back(client)
+
+
+def test_orphans_are_not_copied():
+    with ShardedCluster() as cluster, MongoClient(cluster.shards["shard0"]) as donor:
+        client = cluster.client()
+        client.admin.command("enableSharding", "t", primaryShard="shard0")
+        client.admin.command("shardCollection", "t.c", key={"_id": 1})
+        client.t.c.insert_many({"_id": n} for n in range(500))
+        with client.t.c.find(batch_size=2) as reader:  # the donor keeps what it shows
+            next(reader)
+            client.admin.command("moveChunk", "t.c", find={"_id": 0}, to="shard1")
+            client.t.c.delete_one({"_id": 7})
+            assert donor.t.c.count_documents({}) == 500
+            client.admin.command("reshardCollection", "t.c", key={"_id": "hashed"})
+        assert client.t.c.count_documents({}) == 499

@@ -48,8 +48,6 @@ from sim.world import SimMachine
 from store_kit import check_consistent, check_lines
 
 PORT = 27018
-KEYED = 3
-"""Of four seeds the one whose members know each other by a key."""
 PRIMARY_SECONDS_MAX = 40.0
 SECONDS = 60.0
 
@@ -181,8 +179,6 @@ class ReplicaScenario(Trial):
 
     def _machine(self, number: int, seed: int) -> SimNode:
         machine = SimMachine(self.loop, self.fabric, f"m{number}", seed)
-        if seed % 4 == KEYED:
-            machine.keys = (b"the key of this cluster",)
         options: Document = {"replication": {"replSetName": "rs0"}}
 
         def make(world: World) -> Member:

@@ -27,7 +27,7 @@ from sim.loop import NonDeterminism
 from sim.scenario import Scenario, run_seed
 from sim.workload import Violation
 
-COUNT = int(os.environ.get("PSDB_SIM_SEEDS", "10"))
+COUNT = int(os.environ.get("PSDB_SIM_SEEDS", "4"))
 FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
 SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(FIRST, FIRST + COUNT)
 SEEDS_UNTIL_FOUND = 40

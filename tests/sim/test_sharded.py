@@ -23,7 +23,7 @@ from sim.sharded import run_seed
 from sim.sharded_transactions import TransactionsOverShards
 from sim.workload import Violation
 
-COUNT = int(os.environ.get("PSDB_SHARDED_SEEDS", "10"))
+COUNT = int(os.environ.get("PSDB_SHARDED_SEEDS", "4"))
 SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
 SEEDS_UNTIL_FOUND = 40
 

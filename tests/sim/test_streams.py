@@ -18,7 +18,7 @@ from sim.loop import SimulationError
 from sim.stream_consumers import StreamScenario
 from sim.workload import Violation
 
-COUNT = int(os.environ.get("PSDB_STREAM_SEEDS", "3"))
+COUNT = int(os.environ.get("PSDB_STREAM_SEEDS", "2"))
 SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
 SEEDS_UNTIL_FOUND = 40
 

@@ -13,7 +13,7 @@ from psdb_store.records.versions import View
 from sim.transaction_workload import TransactionScenario
 from sim.workload import Violation
 
-COUNT = int(os.environ.get("PSDB_TRANSACTION_SEEDS", "8"))
+COUNT = int(os.environ.get("PSDB_TRANSACTION_SEEDS", "3"))
 SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
 
 

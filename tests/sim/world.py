@@ -96,15 +96,14 @@ class SimMachine:
     Attributes:
         disk: What the next start finds.
         starts: How often it was switched on.
-        keys: The cluster's, by which its servers know each other.
+        keys: The cluster's, by which its servers know each other; every fourth seed has one.
 
     """
-
-    keys: tuple[bytes, ...] = ()
 
     def __init__(self, loop: SimLoop, fabric: Fabric, name: str, seed: int) -> None:
         self.loop = loop
         self.fabric = fabric
+        self.keys = (b"the key of this cluster",) if seed % 4 == 3 else ()
         self.name = name
         self.random = random.Random(f"machine {name} {seed}")
         self.clock = SimClock(loop)
