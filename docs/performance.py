@@ -44,8 +44,7 @@ TRANSACTIONS: Final = """
 ## Transactions
 
 `.venv/bin/python bench/transactions.py`: one pymongo client inserts a document, and inserts within
-a transaction: one document on one shard, or one into each of two. The machine was loaded, so look
-at the ratios.
+a transaction: one document on one shard, or one into each of two.
 """
 STORAGE: Final = """
 ## More documents than memory
