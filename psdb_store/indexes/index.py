@@ -19,6 +19,7 @@ from psdb_base.values import MISSING, Document
 from psdb_query.describe import text_of
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
 from psdb_store.latch import Latch
+from psdb_store.trees import sorted_set
 
 _RID_BYTES: Final = 8
 _ENTRY_OVERHEAD_BYTES: Final = 57
@@ -299,7 +300,7 @@ class Index:
     def fill(self, entries: list[bytes]) -> None:
         """Replace all entries at once (key and rid joined, in any order)."""
         entries.sort()
-        self._tree = _new_tree(entries) if entries else None
+        self._tree = sorted_set(entries) if entries else None
         self._count = len(self._tree or ())
         self._bytes = sum(map(len, entries))
 
@@ -313,7 +314,7 @@ class Index:
 
     def _ordered(self) -> Any:
         if self._tree is None:
-            self._tree = _new_tree([])
+            self._tree = sorted_set()
         return self._tree
 
 
@@ -423,9 +424,3 @@ def _first_value(doc: Any, path: str) -> Any:
     return value
 
 
-
-
-def _new_tree(entries: list[bytes]) -> Any:
-    from BTrees.OOBTree import OOTreeSet  # a fifth of a start, so servers load it after theirs
-
-    return OOTreeSet(entries)

@@ -7,19 +7,16 @@ when a view first reads through an index, so writers and readers of the present 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
-
-from BTrees.OOBTree import OOBTree, OOTreeSet
+from typing import TYPE_CHECKING, Any
 
 from psdb_base.errors import MongoError
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.trees import sorted_map, sorted_set
 
 if TYPE_CHECKING:
     from psdb_store.records.versions import TailEntry, Versions
-
-_NONE: Final[Any] = OOBTree()
 
 
 class Past:
@@ -39,12 +36,12 @@ class Past:
         tree, uncommitted = self._committed(c, index), self._uncommitted(c, index)
         if not uncommitted:
             return tree
-        return OOTreeSet([*tree, *uncommitted])
+        return sorted_set([*tree, *uncommitted])
 
     def _committed(self, c: Collection, index: Index) -> Any:
         if not self._versions.superseded:
-            return _NONE
-        _, _, tree, upto = self._kept.setdefault(id(index), (index, c, OOBTree(), [-1]))
+            return sorted_map()
+        _, _, tree, upto = self._kept.setdefault(id(index), (index, c, sorted_map(), [-1]))
         newest = upto[0]
         for log_index, _, _, where, new, old in reversed(self._versions.superseded):
             if log_index <= upto[0]:
