@@ -210,6 +210,10 @@ class StreamScenario(TransactionsOverShards):
     async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:
         await super().settle(workers, tasks)
         client = self.router_client()
+        # The end is later than all that any shard has logged, also what this router has not heard.
+        latest = max(node.member.engine.state.last_time for node in self.members())
+        for node in self.members():
+            node.member.engine.clock.observe(latest)
         await client.write(DB, {"insert": "counters", "documents": [{"_id": "end"}]})
         reply = await client.command("admin", {"ping": 1})
         time = reply["$clusterTime"]["clusterTime"]
