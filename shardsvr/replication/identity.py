@@ -11,6 +11,7 @@ address, so that a copy is never elected and confirms nothing.
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import MongoError
@@ -39,6 +40,12 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
 
 async def heed(replica_set: ReplicaSet, question: Document) -> None:
     """Take another id if a primary says that this one is another member's."""
+    if TAKEN in question:
+        # On a slow disk the primary gives up asking; folder and core must still get the same id.
+        await asyncio.shield(replica_set.member.keep(_become_another(replica_set, question)))
+
+
+async def _become_another(replica_set: ReplicaSet, question: Document) -> None:
     if question.get(TAKEN) != replica_set.member.engine.member.id:
         return
     driver = replica_set.driver

@@ -34,6 +34,11 @@ def test_events_make_what_is_there(seed: int) -> None:
     assert result.events > 0
 
 
+@pytest.mark.slow
+def test_seed_301_a_copy_takes_its_new_id_on_a_slow_disk() -> None:
+    assert StreamScenario(301).run().events > 0
+
+
 def without_waiting_for_decisions(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChangeStreamSource, "_settled", lambda _self, changes: changes)
 
