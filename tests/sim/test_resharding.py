@@ -13,7 +13,8 @@ from sim.workload import Violation
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_nothing_is_lost_or_there_twice():
-    results = [scenario(seed).run() for seed in range(2)]
+    # In 112 a shard steps down during the switch, and who has asked for it is gone.
+    results = [scenario(seed).run() for seed in (0, 112)]
     assert any(result.changes.get(kind) for result in results for kind in KINDS)
 
 
