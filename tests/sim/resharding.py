@@ -64,6 +64,10 @@ class WithReshardings(ShardedScenario):
         while left := [
             change.describe() for node in self.groups["config"]
             for change in node.member.sharding.service.running
+        ] + [  # what a primary has yet to take up
+            row for node in self.groups["config"]
+            if not any(one.member.replica_set.is_primary for one in self.groups["config"])
+            for row in node.member.sharding.records.all("ddlCoordinators")
         ] + [
             (node.name, one.ns) for node in self.members()
             for one in node.member.engine.collections(DB) if one.name.startswith(PREFIX)
