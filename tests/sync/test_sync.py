@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -22,6 +22,7 @@ from pymongo.errors import DuplicateKeyError, PyMongoError
 from other_engines import other_engine
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from replication_kit import free_ports
+from sharding.writers import wait_until
 
 DOCUMENTS = 3000
 WAIT_SECONDS = 60
@@ -55,13 +56,6 @@ class Sync:
 
     def wait_until_all_is_copied(self) -> None:
         wait_until(lambda: self.phase() == "following")
-
-
-def wait_until(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 @contextmanager
