@@ -51,6 +51,14 @@ def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sharded]:
     cluster.close()
 
 
+@pytest.fixture(autouse=True)
+def new_sessions(request: pytest.FixtureRequest) -> None:
+    """Empty the clients' pools: a session whose writes a test has numbered itself is spoiled."""
+    if "sharded" in request.fixturenames:
+        for client in request.getfixturevalue("sharded").clients:
+            client._topology.pop_all_sessions()
+
+
 @pytest.fixture
 def client(sharded: Sharded) -> pymongo.MongoClient:
     return sharded.client
