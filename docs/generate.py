@@ -4,7 +4,7 @@
     .venv/bin/python docs/generate.py --check    write nothing; exit 1 when one would change
 
 The page of compatibility comes from the code's own tables and, where no table tells, from what a
-running PSDB answers to `docs/probes.py`. `docs/catalogue.json` holds the names that MongoDB 8.0
+running PSDB answers to `docs/probes.py`. `docs/catalogue.json` holds the names that MongoDB 8.2
 has; a name that is in a table and not in the catalogue, or the other way round, ends this program.
 Figures come from `bench/*.json` (`docs/performance.py`).
 """
@@ -55,6 +55,8 @@ SECTIONS: Final = {
 
 PARTLY: Final[dict[str, dict[str, str]]] = {
     "stages": {
+        "$rankFusion": "not on views",
+        "$scoreFusion": "not on views",
         "$queryStats": "always empty, as with MongoDB's default `internalQueryStatsRateLimit` of 0",
     },
     "auth": {},
@@ -65,7 +67,7 @@ PARTLY: Final[dict[str, dict[str, str]]] = {
         "storageEngine": "settings of MongoDB's engines are kept and shown, without effect",
     },
     "commands": {
-        "setFeatureCompatibilityVersion": "8.0 is the one version there is",
+        "setFeatureCompatibilityVersion": "kept and told; no feature depends on it",
         "setClusterParameter": "`defaultMaxTimeMS`, `changeStreamOptions`, `changeStreams`, "
         "`pauseMigrationsDuringMultiUpdates`",
         "collMod": "of an index: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",
@@ -204,7 +206,7 @@ UNLISTED: Final = {
 
 @dataclass
 class Entry:
-    """A name: `state` is yes, partly, no or beyond (MongoDB 8.0's community server)."""
+    """A name: `state` is yes, partly, no or beyond (MongoDB 8.2's community server)."""
 
     name: str
     state: str
@@ -292,7 +294,7 @@ def build(answers: Answers) -> list[Section]:
         if table is not None:
             inside = {name for names in listed["groups"].values() for name in names}
             section.groups["beyond"] += [
-                Entry(name, "beyond", "newer than 8.0; supported") for name, has in table.items()
+                Entry(name, "beyond", "newer than 8.2; supported") for name, has in table.items()
                 if has and name not in inside and name not in listed["beyond"]
                 and name not in UNLISTED.get(key, ()) and not name.startswith("$_internal")
             ]
@@ -355,7 +357,7 @@ def _check_names(catalogue: Mapping[str, Any], known: Mapping[str, Mapping[str, 
 
 HEAD: Final = """# Compatibility
 
-What MongoDB 8.0's community server has, and what of it PSDB has. This page is written by
+What MongoDB 8.2's community server has, and what of it PSDB has. This page is written by
 `docs/generate.py` from the tables in the code and from what a running `psdb up` answers; a test
 compares them. Do not edit it.
 
@@ -363,18 +365,20 @@ compares them. Do not edit it.
 - **partly**: within the limits named.
 - **not yet**: refused with a clear error, mostly 238 (NotImplemented).
 
-To clients PSDB is MongoDB 8.0, the major release. 8.2 answers 796 of 40,491 compared commands
-otherwise, and a server can be but one of the two: so 8.0's answers count. What is newer and stands
-apart from them may be there as well; below it is "newer than 8.0; supported".
+To clients PSDB is MongoDB 8.2 (wire version 27). Programs written for 8.0 meet MongoDB's own
+changes: other codes for some malformed commands, and a few that are refused now (`$sample` of size
+0, a decimal `maxTimeMS` with a fraction, `$convert` between binary subtypes, unknown fields of
+`buildInfo` and `fsync`). `rawData` is refused on time series, which PSDB keeps without buckets.
 
 What was compared:
 
 | with | how much | where |
 |---|---|---|
 | MongoDB's recorded answers to single commands \
-| 40,491 on a member, 38 differ; 3,289 through a router over two shards, 21 differ \
+| 40,491 on a member, 48 differ; a sample of 3,289 through a router over two shards \
 | `tests/behaviour`, with a reason for each that differs |
-| MongoDB 8.0's answers to short sessions | 524 commands, on a member and through a router \
+| the answers of MongoDB 8.0 and 8.3 to short sessions \
+| 640 commands, on a member and through a router \
 | `tests/commands/answers.txt` |
 | its codes for each kind of value in the fields of commands | 10,692 values \
 | `tests/commands/arguments.txt` |
@@ -421,7 +425,7 @@ def _section_text(section: Section) -> str:
         parts.append(_table("not yet", "what PSDB answers", answered))
     beyond = [f"{code(entry.name)} ({entry.note})" for _group, entry in section.of("beyond")]
     if beyond:
-        parts.append(f"Not of MongoDB 8.0's community server: {', '.join(beyond)}.\n")
+        parts.append(f"Not of MongoDB 8.2's community server: {', '.join(beyond)}.\n")
     return "\n".join(parts)
 
 

@@ -27,7 +27,7 @@ from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.geo_near import GeoNearStage
 from psdb_query.stages.group import GroupStage
 from psdb_query.stages.match import MatchStage
-from psdb_query.stages.meta import SCORE_FIELD
+from psdb_query.stages.meta import SCORE_FIELD, asks_for_score
 from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
@@ -100,7 +100,7 @@ def _needs_scores(pipeline: Pipeline) -> bool:
     """Tell whether the scores of a leading `$text` are asked for: only the shards know them."""
     first = pipeline.stages[0] if pipeline.stages else None
     is_text = isinstance(first, MatchStage) and first.is_text
-    return is_text and "textScore" in repr(pipeline.spec)
+    return is_text and asks_for_score(pipeline.spec)
 
 
 def _is_implied_sort(stage: Stage) -> bool:

@@ -33,9 +33,9 @@ from psdb_query.numeric import clamp_to_long, is_number
 
 __all__ = ["SortPart", "Sorter", "compile_sort", "key_values"]
 
-META_SORTS: Final = ("geoNearDistance", "randVal", "textScore")
+META_SORTS: Final = ("geoNearDistance", "randVal", "score", "textScore")
 """The metadata a `{$meta: …}` sort may name; all sort from the highest down."""
-_SEARCH_SORTS: Final = ("score", "searchScore", "vectorSearchScore")
+_SEARCH_SORTS: Final = ("searchScore", "vectorSearchScore")
 
 _NO_ENV: Final[Env] = {}
 
@@ -105,7 +105,7 @@ def _compile_meta(value: Document, ctx: CompileContext) -> SortPart:
     if kind in _SEARCH_SORTS:
         raise MongoError(
             Code.QUERY_FEATURE_NOT_ALLOWED,
-            "sorting by searchScore, vectorSearchScore, or score is not allowed in the current "
+            "sorting by searchScore or vectorSearchScore is not allowed in the current "
             "feature compatibility version",
         )
     if kind not in META_SORTS:

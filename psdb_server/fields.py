@@ -191,18 +191,15 @@ def _hint(value: Any, _path: str) -> str | Document:
     raise MongoError(Code.FAILED_TO_PARSE, "Hint must be a string or an object")
 
 
-def _collection(value: Any, _path: str, code: int | None = None) -> str:
-    """Take the name of a collection; those that MongoDB reads by hand have a code of their own."""
+def _collection(value: Any, _path: str) -> str:
     if type(value) is str:
         return value
     if type(value) is Binary and value.subtype == 4:
         raise MongoError(
-            code or Code.BAD_VALUE,
+            Code.INVALID_NAMESPACE,
             "Collection name must be provided. UUID is not valid in this context",
         )
-    raise MongoError(
-        code or Code.TYPE_MISMATCH, f"collection name has invalid type {type_name(value)}"
-    )
+    raise MongoError(Code.INVALID_NAMESPACE, f"collection name has invalid type {type_name(value)}")
 
 
 Check: TypeAlias = Callable[[Any, str], Any]
@@ -219,7 +216,6 @@ CHECKS: Final[dict[str, Check]] = {
     "bool": _bool,
     "bool, not null": _bool_not_null,
     "collection": _collection,
-    "collection, by hand": partial(_collection, code=Code.INVALID_NAMESPACE),
     "count": partial(numbers.at_least, 0),
     "exact": numbers.exact,
     "explain": _explain,
@@ -244,13 +240,13 @@ CHECKS: Final[dict[str, Check]] = {
 
 _PLAIN: Final[dict[str, type]] = {
     "array": list, "bool": bool, "bool, not null": bool, "collection": str,
-    "collection, by hand": str, "object": dict, "object, not null": dict, "safe bool": bool,
+    "object": dict, "object, not null": dict, "safe bool": bool,
     "string": str, "update": dict,
 }
 """The type of which a kind takes every value as it is: nothing has to be asked of these."""
 
 TAKES_NULL: Final = frozenset({
-    "any", "bool, not null", "collection", "collection, by hand", "explain", "hint",
+    "any", "bool, not null", "collection", "explain", "hint",
     "object, not null", "pipeline", "update",
 })
 """Kinds for which null is a value; for the others it says that the field is not given."""

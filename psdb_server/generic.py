@@ -84,6 +84,7 @@ class Generic:
     max_time_ms = 0
     moment: tuple[DatetimeMS, Timestamp] | None = None
     names_api = False
+    raw_data = False
     read_concern: Document = _NOT_GIVEN
     read_preference: Document | None = None
     relies_on_versions = False
@@ -109,7 +110,7 @@ def parse_generic(command: Command, body: Document) -> Generic:
     generic = Generic()
     for name in filter(_PARSERS.__contains__, body):
         value = body[name]
-        if value is not None or name in _NEVER_NULL or (name, command.name) == _BY_HAND:
+        if value is not None:
             _PARSERS[name](generic, value, command)
     if generic.relies_on_versions:
         generic.routed = _routed(body)
@@ -396,16 +397,23 @@ def _check_concern(concern: Document, command: Command) -> None:
 
 
 def _write_concern(generic: Generic, value: Any, command: Command) -> None:
+    generic.write_concern = parse_write_concern(value)
     if not command.write_concern:
         raise MongoError(Code.INVALID_OPTIONS, "Command does not support writeConcern")
-    generic.write_concern = parse_write_concern(value)
 
 
-_NEVER_NULL: Final = frozenset({"maxTimeMS", "writeConcern"})
-"""Null is no value of these; of the others it says that they are not given."""
+_WITH_RAW_DATA: Final = frozenset({
+    "aggregate", "bulkWrite", "collStats", "count", "createIndexes", "delete", "distinct",
+    "dropIndexes", "explain", "find", "findAndModify", "insert", "listCollections", "listIndexes",
+    "update",
+})
 
-_BY_HAND: Final = ("readConcern", "distinct")
-"""The one that refuses null like any other value that is no document."""
+
+def _raw_data(generic: Generic, value: Any, command: Command) -> None:
+    generic.raw_data = CHECKS["bool"](value, "rawData")
+    if generic.raw_data and command.name not in _WITH_RAW_DATA:
+        raise MongoError(Code.INVALID_OPTIONS, "Command does not support the rawData option")
+
 
 _PARSERS: Final = {
     "$attempt": _between_servers("$attempt"),
@@ -422,6 +430,7 @@ _PARSERS: Final = {
     "fromRouter": _between_servers("fromRouter"),
     "lsid": _lsid,
     "maxTimeMS": _max_time_ms,
+    "rawData": _raw_data,
     "readConcern": _read_concern,
     "runtimeConstants": _runtime_constants,
     "shardVersion": _between_servers("shardVersion", versions=True),

@@ -379,6 +379,10 @@ class Node:
         """Return what a role knows of how an operation ran."""
         return {}
 
+    def parameter(self, name: str) -> Any:
+        """Return what `getParameter` tells."""
+        return self.parameters[name]
+
     def parameter_changed(self, name: str) -> None:
         """Honour a parameter that was set, where that takes more than to look at it."""
         if name in (LOG_LEVEL, COMPONENTS):

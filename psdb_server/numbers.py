@@ -96,23 +96,14 @@ def exact(value: Any, path: str) -> int:
     return number
 
 
-_TYPED_TIMES: Final = frozenset({"aggregate", "find", "getMore"})
-"""Commands that have `maxTimeMS` among their own fields, whose types are checked."""
-
-
 def max_time_ms(value: Any, command: str) -> int:
-    """Read `maxTimeMS`; 2 for no number, one out of range, and a double with a fraction."""
-    if not is_number(value):
-        if command in _TYPED_TIMES and value is not None:
-            raise _not_a_number(value, f"{command}.maxTimeMS")
-        raise MongoError(Code.BAD_VALUE, "maxTimeMS must be a number")
-    number = clamp_to_long(value)
-    if not 0 <= number <= MAX_TIME_MS_MAX:
+    """Read `maxTimeMS`; 14 for no number, 9 for a fraction, 2 for one out of range."""
+    number = at_least(0, exact(value, f"{command}.maxTimeMS"), "maxTimeMS")
+    if number > MAX_TIME_MS_MAX:
         raise MongoError(
-            Code.BAD_VALUE, f"{number} value for maxTimeMS is out of range [0, {MAX_TIME_MS_MAX}]"
+            Code.BAD_VALUE,
+            f"BSON field 'maxTimeMS' value must be <= {MAX_TIME_MS_MAX}, actual value '{number}'",
         )
-    if type(value) is float and value != number:
-        raise MongoError(Code.BAD_VALUE, "maxTimeMS has non-integral value")
     return number
 
 

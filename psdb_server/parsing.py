@@ -108,10 +108,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
         connection.greeted()
     if command.forwarded:
         # Of what a router sends on it checks the generic arguments; a shard checks the fields.
-        try:
-            message.generic = generic = parse_generic(command, body)
-        except MongoError as error:
-            raise _in_router_words(error, command.name, body) from None
+        message.generic = generic = parse_generic(command, body)
         parsed: Parsed = (command, name, db, next(iter(body.values())), body, generic, {})
     else:
         sequences: dict[str, list[bytes]] = {}
@@ -143,26 +140,10 @@ def _checked(
             raise
     args = command.field_set.parse(body, GENERIC_FIELDS)
     target = args.get(command.name)
-    if target is None and command.target not in ("any", "string"):
+    if target is None and command.target != "any":
         where = f"{command.name}.{command.name}"
         raise MongoError(40414, f"BSON field '{where}' is missing but a required field")
-    if target is None and command.target == "string":
-        raise MongoError(
-            40414,
-            f"BSON field '{command.name}.{command.name}' is missing but a required field",
-        )
     return (command, name, db, target, args, generic, sequences)
-
-
-def _in_router_words(error: MongoError, name: str, body: Document) -> MongoError:
-    """Return the error that a router has for a generic argument, where a member has another."""
-    if "writeConcern" in body and body["writeConcern"] is None:
-        return MongoError(
-            Code.TYPE_MISMATCH, '"writeConcern" had the wrong type. Expected object, found null'
-        )
-    if name == "find" and error.code == Code.TYPE_MISMATCH and "maxTimeMS" in error.message:
-        return MongoError(Code.BAD_VALUE, "maxTimeMS must be a number")
-    return error
 
 
 _LATE: Final = frozenset({"maxTimeMS", "readConcern", "txnNumber", "writeConcern"})

@@ -14,6 +14,8 @@ profiling
     Marks what is to be noted, before anything of it has run.
 ownership
     What a router relies on holds here. The last one that waits: reads begin with what it found.
+raw data
+    Time series have no buckets that `rawData` could show.
 defaults
     The cluster's read concern and time limit, where a read brings none.
 write block
@@ -110,6 +112,7 @@ class MemberSteps:
                 Admission("read time", self._read_time),
                 Admission("profiling", self._profiling),
                 Admission("ownership", self._ownership),
+                Admission("raw data", self._raw_data),
                 Admission("defaults", self._defaults, _reads_at_levels),
                 Admission("write block", self._write_block, _writes),
             ),
@@ -189,13 +192,26 @@ class MemberSteps:
             return None
         return versions.admit(request, routed, request.target)
 
+    def _raw_data(self, request: Request) -> None:
+        if not request.generic.raw_data:
+            return
+        names = [row.get("ns") for row in request.args.get("nsInfo", ()) if type(row) is dict]
+        for ns in names or [request.op.ns]:
+            db, _, name = str(ns).partition(".")
+            found = self._member.engine.collection(db, name)
+            if found is not None and found.is_timeseries:
+                raise MongoError(
+                    Code.COMMAND_NOT_SUPPORTED,
+                    f"PSDB keeps measurements without buckets: use {ns} without rawData",
+                )
+
     def _defaults(self, request: Request) -> None:
         concern = request.generic.read_concern
         settings = self._member.settings
         if settings.any_set:
             concern = concern or default_concern(settings, "defaultReadConcern")
             limit = settings.get(DEFAULT_MAX_TIME).get("readOperations")
-            if limit and "maxTimeMS" not in request.body:
+            if limit and request.body.get("maxTimeMS") is None:
                 request.op.limit(clamp_to_long(limit))
         if concern:
             request.op.committed = concern.get("level") == "majority"

@@ -1,6 +1,6 @@
 """Every accumulator MongoDB knows by name, and the module of this package that holds its row.
 
-None marks a name of a MongoDB after 8.0. Each module has `ACCUMULATORS`, a sorted dict of name to
+None marks a name of a MongoDB after 8.2. Each module has `ACCUMULATORS`, a sorted dict of name to
 `compile(argument, context) -> Accumulator`.
 """
 

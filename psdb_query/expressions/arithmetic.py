@@ -372,6 +372,14 @@ def _exp(value: Any) -> Any:
         return math.inf
 
 
+def _sigmoid(value: Any) -> Any:
+    if is_nullish(value):
+        return None
+    if not numeric.is_number(value):
+        raise MongoError(14, not_numeric("$sigmoid", value).message)
+    return _divide(1, numeric.add(1, _exp(numeric.multiply(-1, value))))
+
+
 def _logarithm(
     name: str,
     code: int,
@@ -506,6 +514,7 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$multiply": Operator(_compile_multiply),
     "$pow": binary("$pow", _pow),
     "$round": _rounding("$round", _round_double, decimal.ROUND_HALF_EVEN),
+    "$sigmoid": unary("$sigmoid", _sigmoid),
     "$sqrt": numeric_unary("$sqrt", _sqrt),
     "$subtract": binary("$subtract", _subtract),
     "$trunc": _rounding("$trunc", _truncate_double, decimal.ROUND_DOWN),

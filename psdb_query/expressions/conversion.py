@@ -9,6 +9,7 @@ from __future__ import annotations
 import decimal
 import math
 import re
+import struct
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -17,6 +18,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, raw_bytes
@@ -98,6 +100,7 @@ class Target(Struct, frozen=True):
     type: str
     subtype: Any = 0
     form: Any = None
+    byte_order: Any = None
 
 
 Convert = Callable[[Any, Target], Any]
@@ -222,7 +225,7 @@ def _text_of_binary(value: Any, target: Target) -> str:
     try:
         return write_binary(value, form)
     except BinarySyntaxError as error:
-        shown = f'BinData({subtype_of(value)}, "{raw_bytes(value).hex().upper()}")'
+        shown = _shown(value)
         raise _failure(f"Failed to convert '{shown}' to string {_NO_HANDLER}: {error}") from None
 
 
@@ -238,7 +241,38 @@ def _required_format(source: str, target_type: str, target: Target) -> str:
 
 def _binary_of_binary(value: Any, target: Target) -> Any:
     subtype = _subtype_operand(target.subtype)
-    return value if subtype == subtype_of(value) else make_binary(raw_bytes(value), subtype)
+    if subtype != subtype_of(value):
+        raise _failure("Conversions between different BinData subtypes are not supported")
+    return value
+
+
+_BYTE_ORDERS: Final = {None: "<", "big": ">", "little": "<"}
+_LAYOUTS: Final = {"double": "fd", "int": "bhi", "long": "bhiq"}
+"""By type, the layouts (of `struct`) that it is read from; it is written in the last."""
+
+
+def _binary_of_number(value: Any, target: Target) -> Any:
+    subtype = _subtype_operand(target.subtype)
+    if subtype == UUID_SUBTYPE:  # drivers cannot read one that has not 16 bytes
+        raise _failure(f"Unsupported conversion from {type_name(value)} to binData {_NO_HANDLER}")
+    layout = _BYTE_ORDERS[target.byte_order] + _LAYOUTS[type_name(value)][-1]
+    return make_binary(struct.pack(layout, value), subtype)
+
+
+def _number_of_binary(value: Any, target: Target) -> Any:
+    data = raw_bytes(value)
+    for letter in _LAYOUTS[target.type]:
+        layout = struct.Struct(_BYTE_ORDERS[target.byte_order] + letter)
+        if layout.size == len(data):
+            return layout.unpack(data)[0]
+    raise _failure(
+        f"Failed to convert '{_shown(value)}' to number in $convert because of invalid length: "
+        f"{len(data)}"
+    )
+
+
+def _shown(binary: Any) -> str:
+    return f'BinData({subtype_of(binary)}, "{raw_bytes(binary).hex().upper()}")'
 
 
 def _same(value: Any, _target: Target) -> Any:
@@ -248,6 +282,9 @@ def _same(value: Any, _target: Target) -> Any:
 _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
     "binData": {
         "binData": _binary_of_binary,
+        "double": _binary_of_number,
+        "int": _binary_of_number,
+        "long": _binary_of_number,
         "string": _binary_of_text,
     },
     "date": {
@@ -269,6 +306,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         "string": lambda value, _target: _parsed(value, read_decimal),
     },
     "double": {
+        "binData": _number_of_binary,
         "bool": lambda value, _target: float(value),
         "date": lambda value, _target: float(int(value)),
         "decimal": _double_of_decimal,
@@ -278,6 +316,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         "string": lambda value, _target: _parsed(value, read_double),
     },
     "int": {
+        "binData": _number_of_binary,
         "bool": lambda value, _target: int(value),
         "decimal": lambda value, _target: _truncated(value, _INT_BOUNDS),
         "double": lambda value, _target: _truncated(value, _INT_BOUNDS),
@@ -288,6 +327,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         ),
     },
     "long": {
+        "binData": lambda value, target: Int64(_number_of_binary(value, target)),
         "bool": lambda value, _target: Int64(value),
         "date": lambda value, _target: Int64(int(value)),
         "decimal": lambda value, _target: Int64(_truncated(value, _LONG_BOUNDS)),
@@ -322,7 +362,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
 _CONVERT: Final = Named(
     "$convert",
     ("input", "to"),
-    ("format", "onError", "onNull"),
+    ("byteOrder", "format", "onError", "onNull"),
     not_object=(9, "{name} expects an object of named arguments but found: {type}"),
     unknown=(9, "{name} found an unknown argument: {field}"),
     missing={"": (9, "Missing '{field}' parameter to {name}")},
@@ -334,6 +374,7 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
     input_value = operands["input"].evaluate
     form = operands.get("format", constant(None))
     read_target = _target_reader(operands["to"], form)
+    byte_order = operands.get("byteOrder")
     on_error = operands.get("onError")
     on_null = operands.get("onNull")
 
@@ -346,6 +387,8 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
             return None
         if target.form is not None:
             _check_format(target.form)
+        if byte_order is not None:
+            target = replace(target, byte_order=_byte_order(byte_order.evaluate(doc, env)))
         try:
             return convert(value, target)
         except MongoError as error:
@@ -384,6 +427,20 @@ def _check_format(value: Any) -> None:
         )
     if value not in FORMATS:
         raise MongoError(4341125, f"Invalid 'format' argument for $convert: {value}")
+
+
+def _byte_order(value: Any) -> str | None:
+    if is_nullish(value):
+        return None
+    if type(value) is not str:
+        raise MongoError(
+            9130001,
+            "$convert requires that 'byteOrder' be a string, "
+            f"found: {type_name(value)} with value {value_text(value)}",
+        )
+    if value not in _BYTE_ORDERS:
+        raise MongoError(9130002, f"Invalid 'byteOrder' argument for $convert: {value}")
+    return value
 
 
 def _target_operand(to: Any, form: Any) -> Target | None:

@@ -349,7 +349,7 @@ def _truncated(date: Any, unit: str, size: int, weekday: int, zone: Zone) -> Dat
     ms = date_ms_or_none(date)
     if ms is None:
         raise MongoError(
-            5439012, f"$dateTrunc requires 'date' to be a date, but got {type_name(date)}"
+            5166307, f"$dateTrunc requires 'date' to be a date, but got {type_name(date)}"
         )
     _check_bin_size(unit, size)
     result = truncate(ms, unit, size, zone, weekday)

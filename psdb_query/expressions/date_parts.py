@@ -29,7 +29,7 @@ from psdb_query.expressions.core import (
     unary,
 )
 from psdb_query.expressions.date_values import date_ms, whole_number, within_range
-from psdb_query.expressions.timezones import UTC, Zone, find_zone, zone_reader
+from psdb_query.expressions.timezones import UTC, zone_operand, zone_reader
 
 Part = Callable[[int], Any]
 """A part of a civil time: milliseconds on the zone's clock → number."""
@@ -69,7 +69,7 @@ def _part_operator(name: str, part: Part) -> Operator:
 
         if "timezone" not in operands:
             return derive(in_utc, operands.values())
-        read_zone = parsed_operand(operands, "timezone", zone_of, UTC)
+        read_zone = parsed_operand(operands, "timezone", zone_operand, UTC)
 
         def in_zone(doc: Any, env: Env) -> Any:
             value = date_value(doc, env)
@@ -80,15 +80,6 @@ def _part_operator(name: str, part: Part) -> Operator:
             return None if found is None else part(found.local(ms))
 
         return derive(in_zone, operands.values())
-
-    def zone_of(value: Any) -> Zone:
-        if type(value) is not str:
-            raise MongoError(
-                40533,
-                f"{name} requires a string for the timezone argument, "
-                f"but was given a {type_name(value)} ({value_text(value)})",
-            )
-        return find_zone(value)
 
     return Operator(compile_part)
 

@@ -80,6 +80,8 @@ META_KEYWORDS: Final = frozenset(
         "indexKey",
         "randVal",
         "recordId",
+        "score",
+        "scoreDetails",
         "searchHighlights",
         "searchScore",
         "searchScoreDetails",
@@ -99,8 +101,11 @@ def _compile_meta(spec: Any, _ctx: CompileContext) -> Expr:
     if spec not in META_KEYWORDS:
         raise MongoError(17308, f"Unsupported $meta field: {spec}")
 
+    otherwise = "textScore" if spec == "score" else spec
+
     def evaluate(_doc: Any, env: Env) -> Any:
-        return env.get("META", {}).get(spec, MISSING)
+        known = env.get("META", {})
+        return known.get(spec, known.get(otherwise, MISSING))
 
     return Expr(evaluate, variables=frozenset(("META",)))
 

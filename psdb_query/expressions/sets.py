@@ -123,7 +123,7 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
     collation = ctx.collation
     codes = (17046, 17042)
     if second.is_constant and not first.is_constant:
-        codes = (17310, 17311)
+        codes = (17046, 17311)
         _check_pair("$setIsSubset", [], second.value, *codes)
 
     def evaluate(doc: Any, env: Env) -> bool:

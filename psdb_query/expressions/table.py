@@ -1,6 +1,6 @@
 """Every expression operator MongoDB knows by name, and the family module that holds its row.
 
-None marks a name that MongoDB has, in a version after 8.0, and that is answered with a clear
+None marks a name that MongoDB has, in a version after 8.2, and that is answered with a clear
 error. Rows are sorted by name; a family is imported when an operator of it is first compiled.
 """
 
@@ -97,7 +97,6 @@ OPERATORS: Final[dict[str, str | None]] = {
     "$meta": "misc",
     "$millisecond": "date_parts",
     "$min": "aggregates",
-    "$minMaxScaler": None,
     "$minN": "array_search",
     "$minute": "date_parts",
     "$mod": "arithmetic",
@@ -130,10 +129,10 @@ OPERATORS: Final[dict[str, str | None]] = {
     "$setIntersection": "sets",
     "$setIsSubset": "sets",
     "$setUnion": "sets",
-    "$sigmoid": None,
-    "$similarityCosine": None,
-    "$similarityDotProduct": None,
-    "$similarityEuclidean": None,
+    "$sigmoid": "arithmetic",
+    "$similarityCosine": "vectors",
+    "$similarityDotProduct": "vectors",
+    "$similarityEuclidean": "vectors",
     "$sin": "trigonometry",
     "$sinh": "trigonometry",
     "$size": "arrays",

@@ -21,9 +21,11 @@ from psdb_query.stages.match import MatchStage, match_stage
 from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import EVERYTHING, Modified, Run, Stage, StageContext, written
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.shape import PARSERS as SHAPES
 from psdb_query.stages.spilling import ExternalSort, Record
 from psdb_query.stages.unwind import set_at
 
+_DISTANCE: Final = "__psdbDistance"
 _OPTIONS: Final = (
     "distanceField", "distanceMultiplier", "includeLocs", "key", "maxDistance", "minDistance",
     "near", "query", "spherical", "uniqueDocs",
@@ -182,7 +184,9 @@ def _parse_geo_near(spec: Any, context: StageContext) -> list[Stage]:
     for name, value in spec.items():
         _check_option(name, value)
     if "distanceField" not in spec:
-        raise MongoError(25278, "$geoNear requires a 'distanceField' argument")
+        # A router merges the shards' documents by this field.
+        stage = GeoNearStage({**spec, "distanceField": _DISTANCE}, near, context)
+        return [stage, *SHAPES["$unset"](_DISTANCE, context)]
     return [GeoNearStage(spec, near, context)]
 
 

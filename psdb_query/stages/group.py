@@ -402,7 +402,7 @@ def _parse_count(spec: Any, context: StageContext) -> list[Stage]:
     if "." in spec:
         raise MongoError(40160, "the count field cannot contain '.'")
     if spec == "_id":
-        raise MongoError(15948, "a group's _id may only be specified once")
+        raise MongoError(9039800, "the count field cannot be '_id'")
     from psdb_query.stages.shape import PARSERS as SHAPES
 
     group = make_group({"_id": None, spec: {"$sum": 1}}, context)

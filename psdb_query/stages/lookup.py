@@ -8,7 +8,6 @@ from typing import Any, Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
-from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
 from psdb_query.stages.foreign import check_own_source, failed, parse_from
 from psdb_query.stages.lookup_plans import Join, plan_join
@@ -23,10 +22,14 @@ from psdb_query.stages.model import (
 )
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.specs import read_object
 from psdb_query.stages.unwind import UnwindStage, remove_at, set_at
 
 _AT_ONCE_MAX: Final = 4 * BATCH_DOCUMENTS
-_STRINGS: Final = ("as", "foreignField", "localField")
+_FIELDS: Final[dict[str, tuple[str, ...]]] = {
+    "as": ("string",), "foreignField": ("string",), "from": (), "let": ("object",),
+    "localField": ("string",), "pipeline": (),
+}
 
 
 class LookupStage(Stage):
@@ -234,31 +237,13 @@ def _parse_lookup(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is not dict:
         raise failed("the $lookup specification must be an Object")
     collection, database = "", context.database
-    for name, value in spec.items():
-        if name == "from":
-            database, collection = parse_from(value, context.database)
-        elif name == "let":
-            if type(value) is not dict:
-                raise failed(
-                    f"$lookup argument 'let: {text_of(value)}' must be an object, is type "
-                    f"{type_name(value)}"
-                )
-        elif name == "pipeline":
-            if type(value) is not list:
-                raise MongoError(
-                    Code.TYPE_MISMATCH, "'pipeline' option must be specified as an array"
-                )
-        elif name not in _STRINGS:
-            raise failed(f"unknown argument to $lookup: {name}")
-        elif type(value) is not str:
-            raise failed(
-                f"$lookup argument '{name}' must be a string, found {name}: {text_of(value)}: "
-                f"{type_name(value)}"
-            )
-    if "from" not in spec:
+    if type(spec.get("pipeline", [])) is not list:
+        raise MongoError(Code.TYPE_MISMATCH, "'pipeline' option must be specified as an array")
+    if "from" in spec:
+        database, collection = parse_from(spec["from"], context.database)
+    else:
         check_own_source("$lookup", spec)
-    if not spec.get("as"):
-        raise failed("must specify 'as' field for a $lookup")
+    spec = read_object("$lookup", spec, _FIELDS, ("as",))
     return [_build(spec, database, collection, context)]
 
 

@@ -343,7 +343,8 @@ class CorrelatedJoin(Join):
         self._key = find_equality(whole.spec[at], stage)
         self._indexed = at == 0 and bool(stage.collection) and self._key is not None
         self._kept: Batch | None = None
-        self._tried = False
+        # A `$geoNear` needs the collection's index, not documents that were kept.
+        self._tried = "$geoNear" in whole.spec[at]
         self._by_key: dict[Any, Batch] | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:

@@ -51,14 +51,11 @@ def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
 
 def match_stage(spec: Document, context: StageContext, *, near: bool = False) -> MatchStage:
     """Return the stage of a filter that a client gave; `near` if a `$geoNear` has it."""
-    if not near:
-        refuse_near(spec)
+    refuse_near(spec)
     filter_ = compile_filter(spec, context.expressions)
     for node in walk(filter_.tree):
-        if near and isinstance(node, tree.Near):
-            raise MongoError(Code.BAD_VALUE, "Too many geoNear expressions")
         if near and isinstance(node, tree.Text):
-            raise MongoError(Code.INDEX_NOT_FOUND, "text index required for $text query")
+            raise MongoError(Code.BAD_VALUE, "$text is not allowed in this context")
         if isinstance(node, tree.Where):
             raise MongoError(Code.BAD_VALUE, "$where is not allowed in this context")
     return MatchStage(filter_)

@@ -80,3 +80,9 @@ def with_scores(batch: list[Document]) -> list[Document]:
         return batch
     metas = [{"textScore": document.pop(SCORE_FIELD)} for document in batch]
     return MetaBatch(batch, metas)
+
+
+def asks_for_score(spec: Any) -> bool:
+    """Tell whether a specification may read the score of a `$text`, by either of its names."""
+    text = repr(spec)
+    return "textScore" in text or "'$meta': 'score'" in text

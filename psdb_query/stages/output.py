@@ -40,10 +40,12 @@ class MergeKey(Struct, frozen=True):
 
     Args:
         fields: Their equality.
+        sparse: Their index leaves out documents that lack them, so each has to be there.
 
     """
 
     fields: tuple[str, ...] = ("_id",)
+    sparse: bool = False
 
     def of(self, doc: Document) -> Document:
         """Return a document's values; 51132 for one that is not there, 51185 for an array."""
@@ -55,13 +57,13 @@ class MergeKey(Struct, frozen=True):
             value = value.get(name, MISSING) if type(value) is dict else MISSING
         if type(value) is list:
             raise MongoError(51185, f"$merge write error: 'on' field '{field}' is an array")
-        if value is MISSING or value is None or value is UNDEFINED:
+        if value is UNDEFINED or (self.sparse and (value is MISSING or value is None)):
             raise MongoError(
                 51132,
                 f"$merge write error: 'on' field '{field}' cannot be missing, null, undefined or "
                 "an array",
             )
-        return value
+        return None if value is MISSING else value
 
 
 class MergeStatement(Struct, frozen=True):

@@ -188,8 +188,8 @@ def _parse_sample(spec: Any, context: StageContext) -> list[Stage]:
     if size is None:
         raise MongoError(28749, "$sample stage must specify a size")
     count = clamp_to_long(size)
-    if count < 0:
-        raise MongoError(28747, "size argument to $sample must not be negative")
+    if count < 1:
+        raise MongoError(28747, "size argument to $sample must be a positive integer")
     partial, merging = marks["$willBeMerged"], marks["$doingMerge"]
     return [SampleStage(int(whole(count)), partial=partial, merging=merging)]
 

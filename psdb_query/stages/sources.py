@@ -116,6 +116,10 @@ PARSERS: Final = {
     "$indexStats": _empty(
         "$indexStats", 28803, "The $indexStats stage specification must be an empty object"
     ),
+    "$listClusterCatalog": _with_fields(
+        "$listClusterCatalog",
+        dict.fromkeys(("balancingConfiguration", "shards", "tracked"), ("bool",)), 9621302,
+    ),
     "$listSampledQueries": _with_fields(
         "$listSampledQueries", {"namespace": ("string",)}, 6876000
     ),

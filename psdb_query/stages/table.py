@@ -90,7 +90,13 @@ def _grouping(module: str, *, on_shard: bool = True) -> StageDefinition:
     return StageDefinition(module, on_shard=on_shard)
 
 
+_FUSION: Final = StageDefinition(
+    "fusion", on_shard=False, first_only=True, foreign=True, in_facet=False, in_view=False,
+    api_v1=False,
+)
+
 STAGES: Final[dict[str, StageDefinition]] = {
+    "$_internalUnwrapScore": StageDefinition("score", on_shard=False, api_v1=False),
     "$addFields": StageDefinition("shape", in_update=True),
     "$bucket": _grouping("bucket"),
     "$bucketAuto": _grouping("bucket_auto", on_shard=False),
@@ -117,7 +123,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$group": _grouping("group"),
     "$indexStats": _server(on_every_shard=True),
     "$limit": StageDefinition("slicing"),
-    "$listClusterCatalog": _absent(),
+    "$listClusterCatalog": _server(collectionless=True, in_view=False),
     "$listLocalSessions": _server("diagnostics", collectionless=True, in_view=False),
     "$listSampledQueries": _server(collectionless=True, in_view=False),
     "$listSearchIndexes": _absent(SEARCH_MISSING),
@@ -136,14 +142,14 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$project": StageDefinition("shape", in_update=True),
     "$querySettings": _server("diagnostics", collectionless=True, in_view=False),
     "$queryStats": _server(collectionless=True, in_view=False),
-    "$rankFusion": _absent(),
+    "$rankFusion": _FUSION,
     "$redact": StageDefinition("redact"),
     "$replaceRoot": StageDefinition("shape", in_update=True),
     "$replaceWith": StageDefinition("shape", in_update=True),
     "$rerank": _absent(),
     "$sample": StageDefinition("slicing"),
-    "$score": _absent(),
-    "$scoreFusion": _absent(),
+    "$score": StageDefinition("score", on_shard=False, api_v1=False),
+    "$scoreFusion": _FUSION,
     "$search": _absent(SEARCH_MISSING),
     "$searchMeta": _absent(SEARCH_MISSING),
     "$set": StageDefinition("shape", in_update=True),

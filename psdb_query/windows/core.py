@@ -14,7 +14,6 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.errors import Code, MongoError
 from psdb_query.accumulators.core import Values
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import Expr
@@ -123,12 +122,7 @@ def compile_window_function(
             continue
         if function not in FUNCTIONS:
             raise failed(f"Unrecognized window function, {function}")
-        module_name = FUNCTIONS[function]
-        if module_name is None:
-            raise MongoError(
-                Code.NOT_IMPLEMENTED, f"The window function '{function}' is not supported"
-            )
-        module = importlib.import_module(f"psdb_query.windows.{module_name}")
+        module = importlib.import_module(f"psdb_query.windows.{FUNCTIONS[function]}")
         others = {key: value for key, value in spec.items() if key != function}
         context = WindowContext(function, others, sorter, sort_path, ctx)
         compiled: WindowFunction = module.FUNCTIONS[function](spec[function], context)

@@ -484,7 +484,7 @@ class DeviationSliding(Sliding):
     """`$stdDevPop` and `$stdDevSamp` where numbers leave the window.
 
     The sum of squared differences is brought up to date with each number, step by step as in
-    MongoDB: an infinity that was in the window leaves its trace in what comes after it.
+    MongoDB, so that the last digits are the same.
     """
 
     __slots__ = ("_count", "_missing", "_rest", "_special", "_squares", "_total")
@@ -512,7 +512,6 @@ class DeviationSliding(Sliding):
             return
         if not is_finite(value):
             self._special += sign
-            self._count += sign
         elif self._count + sign == 0:
             self._reset()
         else:

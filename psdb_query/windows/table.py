@@ -1,12 +1,12 @@
 """Every window function MongoDB knows by name, and the module of this package that has it.
 
-None marks a name of a MongoDB after 8.0. Each module has `FUNCTIONS`, a sorted dict of name to
+Each module has `FUNCTIONS`, a sorted dict of name to
 `compile(argument, WindowContext) -> WindowFunction`.
 """
 
 from typing import Final
 
-FUNCTIONS: Final[dict[str, str | None]] = {
+FUNCTIONS: Final[dict[str, str]] = {
     "$addToSet": "accumulated",
     "$avg": "accumulated",
     "$bottom": "accumulated",
@@ -30,7 +30,7 @@ FUNCTIONS: Final[dict[str, str | None]] = {
     "$maxN": "accumulated",
     "$median": "accumulated",
     "$min": "accumulated",
-    "$minMaxScaler": None,
+    "$minMaxScaler": "scaler",
     "$minN": "accumulated",
     "$percentile": "accumulated",
     "$push": "accumulated",

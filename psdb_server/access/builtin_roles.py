@@ -116,6 +116,7 @@ _CLUSTER_MONITOR: Final[Privileges] = {
         "allCollectionStats connPoolStats getCmdLineOpts getDefaultRWConcern getLog getParameter "
         "getShardMap hostInfo inprog listClusterCatalog listDatabases listSampledQueries "
         "listSessions listShards netstat operationMetrics queryStatsRead queryStatsReadTransformed "
+        "listClusterCatalog "
         "replSetGetConfig replSetGetStatus serverStatus shardedDataDistribution shardingState top "
         "useUUID"
     ),

@@ -188,6 +188,13 @@ def _current_op(_asked: Asked, spec: Any) -> Iterator[Required]:
         yield CLUSTER, "inprog"
 
 
+def _cluster_catalogue(asked: Asked, _spec: Any) -> Iterator[Required]:
+    if asked.db == "admin":
+        yield CLUSTER, "listClusterCatalog"
+    else:
+        yield (asked.db, ""), "listCollections"
+
+
 def _sessions(_asked: Asked, spec: Any) -> Iterator[Required]:
     if type(spec) is dict and (spec.get("allUsers") or spec.get("users")):
         yield CLUSTER, "listSessions"
@@ -210,6 +217,7 @@ _FIRST_STAGES: Final[dict[str, Callable[[Asked, Any], Iterator[Required]]]] = {
     "$currentOp": _current_op,
     "$documents": lambda _asked, _spec: iter(()),
     "$indexStats": _on_collection("indexStats"),
+    "$listClusterCatalog": _cluster_catalogue,
     "$listLocalSessions": _sessions,
     "$listSampledQueries": _on_cluster("listSampledQueries"),
     "$listSessions": _sessions,

@@ -7,11 +7,10 @@ from typing import Final
 from psdb_base.values import Document
 from psdb_server.command import Request
 from psdb_server.fields import Field
-from psdb_server.numbers import is_number, taken
 
 FSYNC_FIELDS: Final = (
-    Field("lock", "truth"),
-    Field("fsyncLockAcquisitionTimeoutMillis", "any"),
+    Field("lock", "safe bool"),
+    Field("fsyncLockAcquisitionTimeoutMillis", "int"),
 )
 LOCK_TIMEOUT_MS: Final = 90_000
 LOCKED_INFO: Final[Document] = {
@@ -22,6 +21,5 @@ LOCKED_INFO: Final[Document] = {
 
 def lock_timeout_ms(request: Request) -> int:
     """Return how long `fsync` with lock waits for writes in progress."""
-    given = request.args.get("fsyncLockAcquisitionTimeoutMillis")
-    timeout = taken(given, "fsync") if is_number(given) else 0
+    timeout: int = request.args.get("fsyncLockAcquisitionTimeoutMillis", 0)
     return timeout if timeout > 0 else LOCK_TIMEOUT_MS

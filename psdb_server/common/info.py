@@ -86,7 +86,10 @@ async def connection_status(request: Request) -> Reply:
     if request.args.get("showPrivileges"):
         own = {} if account is None else account.granted.privileges
         info["authenticatedUserPrivileges"] = describe(own)
-    return {"authInfo": info}
+    state = request.connection.state
+    if "uuid" not in state:
+        state["uuid"] = request.node.world.random.uuid()
+    return {"authInfo": info, "uuid": state["uuid"]}
 
 
 async def list_commands(request: Request) -> Reply:
@@ -112,7 +115,7 @@ async def features(_request: Request) -> Reply:
 
 
 COMMANDS = (
-    Command("buildInfo", build_info, strict=False, help="Tell version and build."),
+    Command("buildInfo", build_info, help="Tell version and build."),
     Command(
         "connectionStatus", connection_status,
         (Field("showPrivileges", "safe bool"),), api_v1=False,

@@ -43,12 +43,12 @@ async def get_parameter(request: Request) -> Reply:
     target = request.target
     options = _OPTIONS.parse(target) if type(target) is dict else {}
     everything = target == "*" or options.get("allParameters", False)
-    values = request.node.parameters
+    value_of = request.node.parameter
     reply: Document = {
-        name: _shown(row, values[name], details=options.get("showDetails", False))
+        name: _shown(row, value_of(name), details=options.get("showDetails", False))
         for name, row in PARAMETERS.items()
         if _set_at(row, options.get("setAt")) and (everything or name in request.body)
-        and values[name] != ""
+        and request.node.parameters[name] != ""
     }
     if not reply:
         raise MongoError(Code.INVALID_OPTIONS, "no option found to get")

@@ -46,7 +46,7 @@ async def open_stream(request: Request) -> Any:
         reply = await router.forward(request, shards[0][1], None, opens_cursor=True)
         router.owners.follow_shards(reply, router.routing.returned)
         return reply
-    refuse_level(body.get("readConcern", {}).get("level"))
+    refuse_level(request.generic.read_concern.get("level"))
     if "cursor" not in body:
         raise MongoError(
             Code.FAILED_TO_PARSE,

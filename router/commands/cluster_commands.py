@@ -199,6 +199,10 @@ async def aggregate_on_shards(request: Request) -> Reply:
         from psdb_router.commands.sharding_commands import data_distribution
 
         rows = await data_distribution(router)
+    elif name == "$listClusterCatalog":
+        from psdb_router.catalogue.listing import cluster_catalogue
+
+        rows = await cluster_catalogue(router, db, pipeline[0][name])
     elif name == "$querySettings":
         command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}
         rows = (await router.routing.config.command("admin", command))["cursor"]["firstBatch"]
@@ -238,7 +242,7 @@ COMMANDS = (
         (
             Field("filter", "object"),
             Field("nameOnly", "safe bool"),
-            Field("authorizedDatabases", "safe bool"),
+            Field("authorizedDatabases", "bool"),
         ),
         admin_only=True, api_v1=True, help="List the databases of all shards.",
     ),

@@ -129,7 +129,8 @@ COMMANDS = (
         help="Have every shard write everything to its data files; with lock, keep writes out.",
     ),
     Command(
-        "fsyncUnlock", fsync_unlock, admin_only=True, help="Let writes in again after fsync.",
+        "fsyncUnlock", fsync_unlock, strict=False, admin_only=True,
+        help="Let writes in again after fsync.",
     ),
     Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
     Command(

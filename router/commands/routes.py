@@ -182,7 +182,7 @@ async def aggregate(request: Request) -> Any:
         return await open_stream(request)
     first = next(iter(pipeline[0]), "") if type(pipeline[0]) is dict else ""
     # None of these stages is in the Stable API: the shard's refusal will do for a strict client.
-    local = first == "$querySettings" or (first in _SHARD_LOCAL and db in ("admin", "config"))
+    local = first in _OF_THE_CLUSTER or (first in _SHARD_LOCAL and db in ("admin", "config"))
     if local and not body.get("apiStrict"):
         from psdb_router.commands.cluster_commands import aggregate_on_shards
 
@@ -229,6 +229,7 @@ async def aggregate_sharded(request: Request, found: ChunkMap) -> Any:
     return await aggregation.aggregate(request, found)
 
 
+_OF_THE_CLUSTER: Final = frozenset({"$listClusterCatalog", "$querySettings"})
 _SHARD_LOCAL: Final = frozenset(
     {"$currentOp", "$listLocalSessions", "$listSampledQueries", "$shardedDataDistribution"}
 )

@@ -13,7 +13,7 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
 from psdb_base.shard_versions import Routed
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_query.collation import Collation as Compiled
 from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -154,12 +154,28 @@ class RouterForeign:
     async def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
         """Run a pipeline over it; a leading match without variables is left to the shards."""
         leading = pipeline.leading()
+        is_text = leading.match is not None and leading.match.is_text
+        if is_text or any(stage.name == "$geoNear" for stage in pipeline.stages):
+            async for batch in self._search(pipeline, env):
+                yield batch
+            return
         spec: Document = {}
         if leading.match is not None and not _has_variables(leading.match.spec):
             spec = leading.match.spec
         source = read_all(self._ports, self._db, self._name, spec)
         async for batch in pipeline.run(source, Run(self._ports, env)):
             yield batch
+
+    def _search(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+        """Run a pipeline whose beginning needs the shards' indexes, as one of its own."""
+        let = {
+            name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
+            for name in sorted(pipeline.context.expressions.variables)
+        }
+        return run_pipeline(self._ports, {
+            "aggregate": self._name, "pipeline": list(pipeline.spec), "let": let, "$db": self._db,
+            **self._ports.passthrough.reading("allowDiskUse", "collation"),
+        })
 
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
@@ -309,12 +325,12 @@ async def aggregate(request: Request, found: ChunkMap | Target) -> Any:
         pipeline, context, database=body["$db"], collection=name if type(name) is str else None
     )
     shards = _shards(router, found, compiled, body)
-    if isinstance(found, ChunkMap) and len(shards) == 1 and not foreign_names(pipeline, ""):
+    if isinstance(found, ChunkMap) and len(shards) == 1 and not compiled.foreign:
         return await router.forward_to(request, shards[0], found, opens_cursor=True)
     passthrough = Passthrough.of(request)
     if body.get("explain"):
         return await explain(router, passthrough, found, "queryPlanner")
-    if "cursor" not in body and "explain" not in body:
+    if "cursor" not in body:
         raise MongoError(
             Code.FAILED_TO_PARSE,
             "The 'cursor' option is required, except for aggregate with the explain argument",
@@ -328,7 +344,7 @@ async def aggregate(request: Request, found: ChunkMap | Target) -> Any:
     batches = await _run(ports, body, found, shards, split, env)
     source = RoutedSource(ports, batches)
     if compiled.writes is not None:
-        check_level(body.get("readConcern", {}).get("level"), compiled.writes.name)
+        check_level(request.generic.read_concern.get("level"), compiled.writes.name)
         size = max(size, 1)
     return await queries.first_batch(request, source, ns, size)
 

@@ -17,7 +17,7 @@ from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
-from psdb_query.stages.meta import META, SCORE_FIELD
+from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score
 from psdb_router.catalogue import targeting
 from psdb_router.catalogue.chunk_map import ChunkMap
 from psdb_router.reads.merged_cursors import Key, MergedSource, open_streams
@@ -154,7 +154,7 @@ def _split_find(
         shape = lambda document: projection.apply(  # noqa: E731
             _without_score(document), _scored(document, env, near)
         )
-    if key is not None and "textScore" in repr((sort, body.get("projection"))):
+    if key is not None and asks_for_score((sort, body.get("projection"))):
         # The shards know the scores: they come along as a field that nobody sees.
         command["projection"] = {SCORE_FIELD: {"$meta": "textScore"}}
         shape = shape or _without_score

@@ -34,14 +34,14 @@ class Lanes:
     def of(self, body: Document) -> Lane:
         """Return the lane of a command."""
         name = next(iter(body), "")
-        if name == "getMore":
+        if name == "getMore" and type(body[name]) is Int64:
             return Lane.PATIENT if body[name] in self._waiting else Lane.ORDINARY
         return Lane.CONTROL if name in _CONTROL or name.startswith("_") else Lane.ORDINARY
 
     def note(self, body: Document, reply: bytes) -> None:
         """Take note of a cursor that a reply opens or ends."""
         name = next(iter(body), "")
-        if name == "getMore":
+        if name == "getMore" and type(body[name]) is Int64:
             if body[name] in self._waiting:
                 cursor = read_cursor(reply[BODY_AT:])
                 if cursor is None or not cursor[0]:

@@ -45,6 +45,7 @@ _TAKEN_BY: Final = {
     "apiVersion": _ALL,
     "comment": _ALL | _OURS,
     "lsid": _ALL | _OURS,
+    "rawData": _READ | _WRITE,
     "readConcern": _READ,
     "stmtId": frozenset[str](),
     "stmtIds": frozenset[str](),

@@ -136,7 +136,7 @@ async def merge_key(ports: RouterPorts, target: MergeTarget) -> MergeKey:
             unique and sorted(spec["key"]) == sorted(on) and "partialFilterExpression" not in spec
             and Collation.parse(spec.get("collation", SIMPLE)) == target.collation
         ):
-            return MergeKey(on)
+            return MergeKey(on, bool(spec.get("sparse")))
     raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
 
 

@@ -1,4 +1,7 @@
-"""The feature compatibility version: a document that every member keeps about its own data."""
+"""The feature compatibility version: a document that every member keeps about its own data.
+
+It is kept and told, for the tools that ask; no feature of PSDB depends on it.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ if TYPE_CHECKING:
 
 COLLECTION: Final = "system.version"
 IDENTITY: Final = "featureCompatibilityVersion"
+VERSIONS: Final = ("8.0", "8.2")
 
 
 async def ensure(member: Member) -> None:
@@ -27,3 +31,11 @@ async def ensure(member: Member) -> None:
         unit.insert(collection, bson_codec.encode(document))
         unit.commit()
     await engine.committed(engine.log_end)
+
+
+def version_of(member: Member) -> str:
+    """Return the version that was set last."""
+    collection = member.engine.collection("admin", COLLECTION)
+    record = None if collection is None else collection.by_id(order.key(IDENTITY))
+    stored = None if record is None else record.document().get("version")
+    return str(stored) if stored in VERSIONS else VERSIONS[-1]

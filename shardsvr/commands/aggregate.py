@@ -24,7 +24,7 @@ async def aggregate(request: Request) -> Reply:
     args = request.args
     size = batch_size_of(args.get("cursor", {}))
     if args.get("explain"):
-        if "writeConcern" in request.body:
+        if request.body.get("writeConcern") is not None:
             raise MongoError(
                 Code.FAILED_TO_PARSE,
                 "Aggregation explain does not support the 'writeConcern' option",
@@ -33,7 +33,7 @@ async def aggregate(request: Request) -> Reply:
 
         apply_query_settings(request, explain=True)
         return await explain_aggregate(request, args, "queryPlanner")
-    if "cursor" not in args and "explain" not in args:
+    if "cursor" not in args:
         raise MongoError(
             Code.FAILED_TO_PARSE,
             "The 'cursor' option is required, except for aggregate with the explain argument",

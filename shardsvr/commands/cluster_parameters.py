@@ -133,7 +133,11 @@ async def get_cluster_parameter(request: Request) -> Reply:
 
 
 async def set_cluster_parameter(request: Request) -> Reply:
-    """Set one parameter: `{setClusterParameter: {name: {…}}}`; MongoDB takes the first as well."""
+    """Set one parameter: `{setClusterParameter: {name: {…}}}`."""
+    if len(request.target) > 1:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "setClusterParameter only supports setting exactly one parameter"
+        )
     member = member_of(request)
     name, value = next(iter(request.target.items()), ("", {}))
     read = CLUSTER_PARAMETERS[_parameter(name)].read

@@ -13,9 +13,9 @@ from psdb_server.common.settings_fields import DEFAULT_CONCERNS, IN_MEMORY, VERS
 from psdb_server.common.settings_fields import WRITE_BLOCK as WRITE_BLOCK_FIELDS
 from psdb_server.fields import Field, FieldSet
 from psdb_server.generic import READ_CONCERN_LEVELS
-from psdb_server.parameters import PARAMETERS as SERVER_PARAMETERS
 from psdb_server.write_concerns import parse_write_concern
-from psdb_shardsvr.catalogue.collections import member_of
+from psdb_shardsvr.catalogue import compatibility
+from psdb_shardsvr.catalogue.collections import collection_for_write, member_of
 from psdb_shardsvr.catalogue.settings import CONCERNS, WRITE_BLOCK
 
 if TYPE_CHECKING:
@@ -188,13 +188,12 @@ async def set_user_write_block_mode(request: Request) -> Reply:
 
 
 async def set_feature_compatibility_version(request: Request) -> Reply:
-    """Confirm the one version there is; there is no older one to go back to."""
-    current = SERVER_PARAMETERS["featureCompatibilityVersion"].default["version"]
-    if request.target != current:
+    """Set the version that the data are said to have."""
+    if request.target not in compatibility.VERSIONS:
         raise MongoError(
             4926900,
             f"Invalid feature compatibility version value '{request.target}'; expected "
-            f"'{current}'.",
+            f"{' or '.join(map(repr, compatibility.VERSIONS))}.",
         )
     if not request.args.get("confirm") and not request.args.get("fromConfigServer"):
         raise MongoError(
@@ -203,6 +202,11 @@ async def set_feature_compatibility_version(request: Request) -> Reply:
             "support assistance. Please re-run this command with 'confirm: true' to acknowledge "
             "this and continue with the FCV upgrade.",
         )
+    member = member_of(request)
+    collection = await collection_for_write(member, "admin", compatibility.COLLECTION)
+    with member.engine.unit() as unit:
+        unit.put(collection, {"_id": compatibility.IDENTITY, "version": request.target})
+        unit.commit()
     return {}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_shardsvr.planning.indexes import natural_direction
 from typing import Any
 
 from bson.int64 import Int64
@@ -10,7 +11,6 @@ from psdb_base import bson_codec, order, paths
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.values import MISSING, Document
-from psdb_query.expressions.core import split_path
 from psdb_query.filters import compile_filter
 from psdb_query.filters.plain import refuse_near
 from psdb_server.command import Command, RawReply, Reply, Request
@@ -55,6 +55,7 @@ async def count(request: Request) -> Reply:
         total = member_of(request).state_of(request.op, measurements).count
         return {"n": -(-total // buckets.COUNT_MAX)}
     collection = find_collection(request)
+    natural_direction(args.get("hint"))  # a bad one is refused where nothing is planned, too
     limit, skip = count_limit(args), args.get("skip", 0)
     if collection is None:
         compile_filter(args.get("query", {}), member_of(request).context(scripts=True))
@@ -98,7 +99,6 @@ async def distinct(request: Request) -> Reply:
     key = args["key"]
     if "\x00" in key:
         raise MongoError(31032, "Key field cannot contain an embedded null byte")
-    split_path(key)
     apply_query_settings(request)
     collection = find_collection(request)
     if collection is None:
@@ -169,12 +169,12 @@ COMMANDS = (
     Command(
         "count", count,
         (*_QUERY, Field("limit", "any"), Field("skip", "count"), Field("fields", "any")),
-        target="collection, by hand", read_concern=True, api_v1=True, secondary_ok=False,
+        target="collection", read_concern=True, api_v1=True, secondary_ok=False,
         help="Count documents.",
     ),
     Command(
         "distinct", distinct, (*_QUERY, Field("key", "string", required=True)),
-        target="collection, by hand", read_concern=True, secondary_ok=False,
+        target="collection", read_concern=True, secondary_ok=False,
         help="Distinct values of a field.",
     ),
 )

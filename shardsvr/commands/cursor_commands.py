@@ -28,7 +28,7 @@ async def get_more(request: Request) -> Reply:
         int(request.target), request.op.ns, request.generic.lsid, request.op,
         request.generic.txn_number,
     )
-    if "maxTimeMS" in request.body and not cursor.await_data:
+    if request.body.get("maxTimeMS") is not None and not cursor.await_data:
         node.cursors.checkin(cursor)
         raise MongoError(
             Code.BAD_VALUE,
@@ -54,7 +54,7 @@ async def get_more(request: Request) -> Reply:
         await node.cursors.end(cursor)
         raise
     node.cursors.checkin(cursor)
-    if cursor.command.get("readConcern", {}).get("level") == "linearizable":
+    if (cursor.command.get("readConcern") or {}).get("level") == "linearizable":
         await member_of(request).linearize()
     request.op.returned = len(batch)
     request.op.origin = cursor.command

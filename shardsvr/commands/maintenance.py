@@ -33,7 +33,7 @@ async def fsync_unlock(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "fsync", fsync, FSYNC_FIELDS, strict=False, admin_only=True,
+        "fsync", fsync, FSYNC_FIELDS, admin_only=True,
         help="Write everything to the data files; with lock, keep writes out.",
     ),
     Command(

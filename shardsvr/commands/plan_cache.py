@@ -157,7 +157,7 @@ def describe_cache(collection: Collection) -> list[Document]:
 
 
 # MongoDB reads these by hand: other fields are ignored.
-_command = partial(Command, target="collection, by hand", strict=False)
+_command = partial(Command, target="collection", strict=False)
 
 COMMANDS = (
     _command("planCacheClear", clear, help="Forget plans."),

@@ -204,14 +204,14 @@ COMMANDS = (
             Field("dryRun", "bool"), Field("force", "bool"),
             Field("freeSpaceTargetMB", "count"),
         ),
-        target="collection, by hand", help="Write a collection's data file anew.",
+        target="collection", help="Write a collection's data file anew.",
     ),
     Command(
-        "convertToCapped", convert_to_capped, (Field("size"),), target="collection, by hand",
+        "convertToCapped", convert_to_capped, (Field("size"),), target="collection",
         strict=False, writes=True, write_concern=True, help="Make a collection capped.",
     ),
     Command(
-        "reIndex", re_index, target="collection, by hand", writes=True,
+        "reIndex", re_index, target="collection", writes=True,
         help="Build a collection's indexes anew.",
     ),
 )

@@ -161,9 +161,7 @@ async def data_size(request: Request) -> Reply:
 def _measured(request: Request) -> Collection | None:
     """Return the collection that `dataSize` names as `database.collection`, None without one."""
     db, _, name = request.target.partition(".")
-    if not db:
-        raise MongoError(28539, "need a valid database name")
-    if not name:
+    if not db or not name:
         raise MongoError(
             Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name"
         )

@@ -177,7 +177,8 @@ class Validation:
                 name: as_number(index.entry_count) for name, index in self.indexes.items()
             },
             "indexDetails": {
-                name: {"valid": not problems} for name, problems in self.problems.items()
+                name: {"valid": not problems, "spec": self.indexes[name].spec}
+                for name, problems in self.problems.items()
             },
         }
 
@@ -207,7 +208,7 @@ class Validation:
         return {
             "ns": collection.ns,
             "uuid": collection.uuid,
-            **(self._figures() if self.looked else {}),
+            **(self._figures() if self.looked else {"nIndexes": len(collection.indexes)}),
             "valid": not errors or (self.repaired and not self.damage and not self.unreadable),
             "repaired": self.repaired,
             "warnings": warnings,
@@ -229,7 +230,8 @@ async def validate(request: Request) -> Reply:
         await validation.check_files()
     if args.get("repair"):
         validation.repair()
-    return validation.reply()
+    mode = "AdjustMultikey" if args.get("fixMultikey") else "None"
+    return validation.reply() | {"repairMode": "FixErrors" if args.get("repair") else mode}
 
 
 _OPTIONS: Final = (
@@ -240,7 +242,7 @@ _OPTIONS: Final = (
 COMMANDS = (
     Command(
         "validate", validate, tuple(Field(name, "truth") for name in _OPTIONS), strict=False,
-        target="collection, by hand",
+        target="collection",
         help="Check that a collection's records and indexes agree.",
     ),
 )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from bson.int64 import Int64
 
 from psdb_base.values import Document
-from psdb_server.parameters import PARAMETERS
+from psdb_shardsvr.catalogue import compatibility
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -22,7 +22,7 @@ def sections(member: Member) -> Document:
     # What a standalone applies are the entries of its own log, when it starts.
     applied = {} if member.replica_set is None else member.engine.state.applier.effects
     ttl = {"deletedDocuments": Int64(member.ttl_deleted), "passes": Int64(member.ttl_passes)}
-    major, minor = PARAMETERS["featureCompatibilityVersion"].default["version"].split(".")
+    major, minor = compatibility.version_of(member).split(".")
     return {
         **({} if member.replica_set is None else {"repl": _repl(member)}),
         "catalogStats": _catalogue(member.engine.catalogue.all()),

@@ -127,7 +127,9 @@ def _check_score(pipeline: Pipeline) -> None:
         return
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
     match = pipeline.leading().match
-    if "textScore" in wanted and (match is None or not match.is_text):
+    if "$_internalUnwrapScore" in names:
+        wanted -= {"score", "scoreDetails"}
+    if wanted & {"score", "scoreDetails", "textScore"} and (match is None or not match.is_text):
         raise no_score()
     if "$geoNear" not in names:
         check_distance(wanted)

@@ -143,7 +143,7 @@ def merge_key(ports: Ports, target: MergeTarget) -> MergeKey:
             unique and sorted(index.key_pattern) == sorted(target.on) and index.partial is None
             and same_collation(index.collation, target.collation)
         ):
-            return MergeKey(target.on)
+            return MergeKey(target.on, index.sparse)
     if collection is not None and collection.is_clustered and target.on == ("_id",):
         return MergeKey()
     raise MongoError(51183, "Cannot find index to verify that join fields will be unique")

@@ -283,7 +283,7 @@ def _wanted_of_records(pipeline: Pipeline) -> frozenset[str]:
 
 
 _OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
-_WITH_TEXT: Final = _OF_RECORDS | {"textScore"}
+_WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
 
 
 class PlannedSource(Struct, frozen=True):
@@ -457,6 +457,21 @@ def _plan_cache_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Bat
     return [{**row, **place} for row in describe_cache(collection)]
 
 
+def _cluster_catalogue(ports: Ports, spec: Any, database: str, _name: str | None) -> Batch:
+    from psdb_shardsvr.commands.catalogue import describe_collection
+
+    engine = ports.member.engine
+    unsharded: Document = {"tracked": False, "shards": []}
+    asked = {name: value for name, value in unsharded.items() if spec.get(name)}
+    rows = []
+    for db in sorted(engine.databases()) if database == "admin" else [database]:
+        for collection in engine.collections(db):
+            row = describe_collection(collection, name_only=False)
+            del row["name"]
+            rows.append({"ns": collection.ns, "db": db, **row, "sharded": False, **asked})
+    return rows
+
+
 def _query_stats(_ports: Ports, _spec: Any, db: str, _name: str | None) -> Batch:
     """Return nothing, as MongoDB does whose `internalQueryStatsRateLimit` is 0, the default."""
     if db != "admin":
@@ -484,6 +499,7 @@ _SOURCES = {
     "$currentOp": _current_op,
     "$indexStats": _index_stats,
     "$listSampledQueries": _none_yet,
+    "$listClusterCatalog": _cluster_catalogue,
     "$listLocalSessions": _local_sessions,
     "$listSessions": _local_sessions,
     "$planCacheStats": _plan_cache_stats,

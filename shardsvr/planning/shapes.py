@@ -40,7 +40,9 @@ def shape_of_query(query: Query) -> Shape:
 def filter_shape(node: tree.Node) -> Shape:
     """Return a filter without its constants."""
     kind = type(node).__name__
-    if isinstance(node, (tree.And, tree.Nor, tree.Or, tree.ElemMatchValue)):
+    if isinstance(node, tree.And):
+        return (kind, "", *sorted(map(filter_shape, node.children), key=repr))
+    if isinstance(node, (tree.Nor, tree.Or, tree.ElemMatchValue)):
         path = getattr(node, "path", "")
         return (kind, path, *(filter_shape(child) for child in node.children))
     if isinstance(node, (tree.Not, tree.ElemMatchObject)):

@@ -28,7 +28,7 @@ def check_available(
     wanted = set() if projection is None else set(projection.needs_meta)
     if sorter is not None:
         wanted |= {part.meta for part in sorter.parts if part.meta is not None}
-    if "textScore" in wanted and chosen.text is None:
+    if wanted & {"score", "textScore"} and chosen.text is None:
         raise no_score()
     if chosen.near is None:
         check_distance(wanted)
@@ -66,7 +66,9 @@ def wanted_meta(spec: Any) -> frozenset[str]:
     return frozenset()
 
 
-_OTHER_DOCUMENTS: Final = ("$const", "$literal", "$lookup", "$unionWith")
+_OTHER_DOCUMENTS: Final = (
+    "$const", "$literal", "$lookup", "$rankFusion", "$scoreFusion", "$unionWith",
+)
 
 
 def record_meta(

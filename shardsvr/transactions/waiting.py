@@ -19,7 +19,9 @@ from psdb_store.transactions.claims import ClaimedError
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
-_FOREIGN: Final = frozenset({"$facet", "$graphLookup", "$lookup", "$unionWith"})
+_FOREIGN: Final = frozenset(
+    {"$facet", "$graphLookup", "$lookup", "$rankFusion", "$scoreFusion", "$unionWith"}
+)
 """Stages that may read other collections."""
 
 

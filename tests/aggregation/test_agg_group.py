@@ -359,7 +359,7 @@ COUNTS = [
     case("count", values(1), [{"$count": 1}], Fails(40156)),
     case("count", values(1), [{"$count": "$a"}], Fails(40158)),
     case("count", values(1), [{"$count": "a.b"}], Fails(40160)),
-    case("count", values(1), [{"$count": "_id"}], Fails(15948)),
+    case("count", values(1), [{"$count": "_id"}], Fails(9039800)),
     case(
         "sortByCount",
         [{"t": ["a", "b"]}, {"t": ["b"]}],

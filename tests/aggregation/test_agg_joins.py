@@ -503,7 +503,7 @@ LOOKUP = [
         L,
         ORDERS,
         [{"$lookup": {"from": "x", "localField": "a", "foreignField": "b"}}],
-        Fails(9, "must specify 'as' field"),
+        Fails(40414, "$lookup.as"),
     ),
     case(L, ORDERS, [{"$lookup": {"from": "x", "localField": "a", "as": "c"}}], Fails(9)),
     case(
@@ -521,12 +521,12 @@ LOOKUP = [
     case(
         L, ORDERS, [{"$lookup": {**BY_ITEM, "let": {}}}], Fails(9, "must also specify 'pipeline'")
     ),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "x": 1}}], Fails(9, "unknown argument to $lookup: x")),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "as": 1}}], Fails(9, "'as' must be a string")),
+    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "x": 1}}], Fails(40415, "$lookup.x")),
+    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "as": 1}}], Fails(14, "$lookup.as")),
     case(L, ORDERS, [{"$lookup": {**BY_ITEM, "as": "$x"}}], Fails(16410)),
     case(L, ORDERS, [{"$lookup": {**BY_ITEM, "localField": "$x"}}], Fails(16410)),
     case(L, ORDERS, [{"$lookup": {"from": "x", "pipeline": 1, "as": "c"}}], Fails(14)),
-    case(L, ORDERS, [{"$lookup": {"from": "x", "pipeline": [], "let": 1, "as": "c"}}], Fails(9)),
+    case(L, ORDERS, [{"$lookup": {"from": "x", "pipeline": [], "let": 1, "as": "c"}}], Fails(14)),
     case(
         L,
         ORDERS,

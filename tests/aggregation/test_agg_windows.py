@@ -267,7 +267,7 @@ ACCUMULATED = [
     window({"$minN": {"input": "$v", "n": 0}}, Fails(5787908), 1),
     window({"$minN": {"input": "$v", "n": "$v"}}, Fails(5787902), 1),
     window({"$median": {"input": "$v"}}, Fails(40414), 1),
-    window({"$minMaxScaler": {"input": "$v"}}, Fails(238), 1),
+    window({"$minMaxScaler": {"input": "$v", "min": 1}}, Fails(9), 1),
 ]
 
 V = {"sort": {"v": 1}}

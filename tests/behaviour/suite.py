@@ -2,9 +2,6 @@
 
 The cases are no part of this repository. They are looked for in the folder that the environment
 variable `PSDB_BEHAVIOUR` names, else in `../shared/behaviour` beside the repository.
-
-They were measured on MongoDB 8.2. Where 8.0 answers otherwise, PSDB does as 8.0:
-`mongodb_8_0.jsonl` has those answers.
 """
 
 from __future__ import annotations
@@ -21,7 +18,6 @@ from behaviour import in_process
 from behaviour.in_process import Target
 
 ROOT = Path(__file__).resolve().parents[2]
-OLDER = Path(__file__).with_name("mongodb_8_0.jsonl")
 SAMPLE = 12
 """One in so many cases is sent to a router as well."""
 
@@ -54,10 +50,6 @@ def load_runner(cases: Path) -> ModuleType:
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
-    answers = map(module.read, OLDER.read_text("utf-8").splitlines())
-    older = {answer["id"]: answer for answer in answers}
-    expected = module.expected
-    module.expected = lambda case: expected(older.get(case["id"], case))
     return module
 
 

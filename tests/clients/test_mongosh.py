@@ -93,7 +93,7 @@ def test_interactive_start(server: Server) -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "mongos" in done.stdout
-    assert "8.0.0" in done.stdout
+    assert "8.2.0" in done.stdout
 
 
 def test_errors_reach_the_shell(server: Server) -> None:

@@ -43,7 +43,7 @@ def test_presents_itself_as_mongos(client: MongoClient) -> None:
     assert hello["maxWireVersion"] == 25
     assert hello["logicalSessionTimeoutMinutes"] == 30
     assert client.is_mongos
-    assert client.server_info()["version"].startswith("8.0")
+    assert client.server_info()["version"].startswith("8.2")
 
 
 def test_insert_and_find_one(db: Database) -> None:

@@ -38,10 +38,10 @@ def ask(client: Client, command: Doc, database: str = "admin") -> Doc:
 @pytest.mark.parametrize(
     ("command", "field", "code"),
     [
-        ({"buildInfo": 1}, {"foo": 1}, 0),
+        ({"buildInfo": 1}, {"foo": 1}, 40415),
         ({"connPoolStats": 1}, {"foo": 1}, 0),
         ({"dataSize": "d.c"}, {"maxSize": "1"}, 14),
-        ({"dataSize": ""}, {}, 28539),
+        ({"dataSize": ""}, {}, 73),
         ({"dataSize": "d"}, {}, 73),
         ({"dataSize": "d.v"}, {}, 166),
         ({"dataSize": None}, {}, 40414),
@@ -58,7 +58,7 @@ def ask(client: Client, command: Doc, database: str = "admin") -> Doc:
         ({"endSessions": None}, {}, 0),
         ({"endSessions": [LSID, None]}, {}, 0),
         ({"endSessions": [{"id": Binary(b"s", 4)}]}, {}, 207),
-        ({"fsync": 1}, {"fsyncLockAcquisitionTimeoutMillis": "x", "foo": 1}, 0),
+        ({"fsync": 1}, {"fsyncLockAcquisitionTimeoutMillis": "x"}, 14),
         ({"getClusterParameter": 1}, {}, 14),
         ({"getClusterParameter": []}, {}, 2),
         ({"getClusterParameter": ["changeStreams", 1]}, {}, 14),

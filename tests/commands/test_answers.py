@@ -1,4 +1,4 @@
-"""What MongoDB 8.0 answers to short sessions, on a member and through a router over two shards.
+"""What MongoDB answers to short sessions, on a member and through a router over two shards.
 
 A section of `answers.txt` is a session with a fresh database `t`. A row is a command, behind its
 database where that is another, and the answer: a code, documents, or the numbers of a write; "*" is

@@ -78,7 +78,6 @@ def test_geo_near_stage(places: Any) -> None:
 
 BAD_NEAR = [
     ({"distanceField": "d"}, 5860400),
-    ({"near": HERE}, 25278),
     ({"near": HERE, "distanceField": "d", "limit": 3}, 50858),
     ({"near": HERE, "distanceField": "d", "key": "other"}, 291),
     ({"near": HERE, "distanceField": "d", "minDistance": -1}, 2),

@@ -53,8 +53,8 @@ CASES = [
         [{"_id": 7, "key": 1}], [{"_id": 7, "key": 1}], 66, KEY,
     ),
     Merge(
-        "null is no value, although the index has it", [{"_id": 1, "n": 1}], {"on": "key"},
-        [{"_id": 1, "key": None}], [{"_id": 1, "key": None}], 51132, KEY,
+        "what is missing is null, as in the index", [{"_id": 1, "n": 1}], {"on": "key"},
+        [{"_id": 1, "key": None}], [{"_id": 1, "key": None, "n": 1}], indexes=KEY,
     ),
     Merge(
         "null is none where the index is sparse", [{"_id": 2, "key": 1}, {"_id": 1, "n": 1}],

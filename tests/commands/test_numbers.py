@@ -28,10 +28,10 @@ NONE: Final[Doc] = {"n": 0}
 
 ROWS: Final[list[tuple[Doc, int | Doc]]] = [
     # A limit in time has 31 bits; a double is whole, a decimal is rounded.
-    *(({**FIND, "maxTimeMS": value}, 0) for value in (0, 1000.0, D("1000.5"), D("-0"), D("NaN"))),
-    *(({**FIND, "maxTimeMS": value}, 2) for value in (1.5, NAN, INFINITY, None)),
+    *(({**FIND, "maxTimeMS": value}, 0) for value in (0, 1000.0, D("-0"), None)),
+    *(({**FIND, "maxTimeMS": value}, 9) for value in (1.5, NAN, INFINITY, D("1000.5"), D("NaN"))),
     *(({**FIND, "maxTimeMS": value}, 2) for value in (-1, D("-1"), Int64(2**31))),
-    *(({**COUNT, "maxTimeMS": value}, 2) for value in ("1000", True, None)),
+    *(({**COUNT, "maxTimeMS": value}, 14) for value in ("1000", True)),
     # Counts are cut or rounded half even; NaN is 0, and infinity more than there is.
     ({**COUNT, "skip": 1.9}, TWO),
     ({**COUNT, "skip": D("1.5")}, ONE),
@@ -79,8 +79,8 @@ def database(request: pytest.FixtureRequest) -> Any:
 def test_numbers_are_taken_as_mongodb_takes_them(database: Any) -> None:
     host, port = database.client.address
     client = RawClient((host, port))
-    by_role = ({**FIND, "maxTimeMS": "1000"}, 2 if database.client.is_mongos else 14)
-    for command, expected in (*ROWS, by_role):
+    as_text = ({**FIND, "maxTimeMS": "1000"}, 14)
+    for command, expected in (*ROWS, as_text):
         reply = client.command({**command, "$db": database.name})
         if isinstance(expected, int):
             assert reply.get("code", 0) == expected, (command, reply)

@@ -272,3 +272,9 @@ def test_a_count_returns_no_rows(
         assert (ran["nReturned"], stages["nReturned"], stages["advanced"]) == (0, 0, 0)
         assert (stages["nCounted"], stages["nSkipped"]) == (counted, skipped)
         assert member_db.command(command)["n"] == counted
+
+
+def test_the_order_of_fields_is_no_part_of_a_shape(member_db: Any) -> None:
+    member_db.c.insert_one({})
+    plans = [member_db.c.find(spec).explain() for spec in ({"a": 1, "b": 1}, {"b": 1, "a": 1})]
+    assert len({plan["queryPlanner"]["planCacheShapeHash"] for plan in plans}) == 1

@@ -15,7 +15,8 @@ def test_figures(db: Any) -> None:
     reply = db.command("validate", "c")
     assert (reply["valid"], reply["nrecords"], reply["nIndexes"]) == (True, 10, 2)
     assert reply["keysPerIndex"] == {"_id_": 10, "tags_1": 20}
-    assert reply["indexDetails"] == {"_id_": {"valid": True}, "tags_1": {"valid": True}}
+    details = reply["indexDetails"].values()
+    assert {row["spec"]["name"]: row["valid"] for row in details} == {"_id_": True, "tags_1": True}
 
 
 @pytest.mark.parametrize("options", [{}, {"background": True}, {"full": True}])

@@ -86,7 +86,7 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
         ("1e3", unparsed("1e3", PARTIAL)),
         (DatetimeMS(0), unsupported("date", "int")), (OID, unsupported("objectId", "int")),
         ([1], unsupported("array", "int")), ({"a": 1}, unsupported("object", "int")),
-        (b"\1", unsupported("binData", "int")), (Timestamp(1, 1), unsupported("timestamp", "int")),
+        (b"\1", 1), (Timestamp(1, 1), unsupported("timestamp", "int")),
     ],
     "long": [
         (True, L(1)), (False, L(0)), (2.5, L(2)), (DEC("5.5000"), L(5)), (8, L(8)), (L(9), L(9)),
@@ -113,7 +113,7 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
         ("1,5", unparsed("1,5", PARTIAL)), ("1_0", unparsed("1_0", PARTIAL)),
         ("0x12", Fails(241, f"Illegal hexadecimal input {NO}: 0x12")),
         (DEC("1E+1000"), overflow("1E+1000")), (DEC("1E-1000"), overflow("1E-1000")),
-        (OID, unsupported("objectId", "double")), (b"", unsupported("binData", "double")),
+        (OID, unsupported("objectId", "double")), (b"", Fails(241)),
     ],
     "decimal": [
         (True, DEC("1")), (False, DEC("0")), (2.5, DEC("2.50000000000000")), (5, DEC("5")),
@@ -242,7 +242,7 @@ BINARY: list[Case] = [
         "Failed to parse BinData '867dee52-c331-484e-92d1-c56479b8e67e' in $convert with "
         "no onError value: Only the 'uuid' format is allowed with the UUID subtype",
     )),
-    ("convert", typed(123, 0), {}, unsupported("int", "binData")),
+    ("convert", typed(123, 0), {}, b"{\0\0\0"),
     ("convert", typed("abcd", 128, format="base64"), {}, Binary(b"i\xb7\x1d", 128)),
     ("convert", typed("ABcd", 5, format="hex"), {}, Binary(b"\xab\xcd", 5)),
     ("convert", to(5, "616263", format="hex"), {}, b"abc"),
@@ -272,7 +272,7 @@ BINARY: list[Case] = [
     ("convert", to("binData", "x", format=None), {}, Fails(4341115)),
     ("convert", to("binData", None), {}, None),
     ("convert", to("binData", b"ab"), {}, b"ab"),
-    ("convert", typed(Binary(b"ab", 5), 0), {}, b"ab"),
+    ("convert", typed(Binary(b"ab", 5), 0), {}, Fails(241)),
     ("convert", to("string", Binary(b"\x86\x7d\xdf", 4), format="base64"), {}, "hn3f"),
     ("convert", to("string", UUID, format="uuid"), {}, UUID_TEXT),
     ("convert", to("string", UUID, format="auto"), {}, UUID_TEXT),
@@ -355,8 +355,8 @@ ARGUMENTS: list[Case] = [
     ("convert", {"$convert": {"to": 1}}, {}, Fails(9, "Missing 'input' parameter to $convert")),
     ("convert", {"$convert": 5}, {}, Fails(
         9, "$convert expects an object of named arguments but found: int")),
-    ("convert", to("int", 5, byteOrder="big"), {}, Fails(
-        9, "$convert found an unknown argument: byteOrder")),
+    ("convert", to("int", 5, order="big"), {}, Fails(
+        9, "$convert found an unknown argument: order")),
     ("toInt", {"$toInt": ["5"]}, {}, 5),
     ("toInt", {"$toInt": ["5", "6"]}, {}, Fails(50723)),
     ("toInt", {"$toInt": "$gone"}, {}, None),

@@ -296,7 +296,7 @@ TRUNC: list[Case] = [
     ("dateTrunc", {"$dateTrunc": {"date": CAKE}}, {}, Fails(
         5439010, "Missing 'unit' parameter to $dateTrunc")),
     ("dateTrunc", cut("x", "day"), {}, Fails(
-        5439012, "$dateTrunc requires 'date' to be a date, but got string")),
+        5166307, "$dateTrunc requires 'date' to be a date, but got string")),
     ("dateTrunc", cut(CAKE, 5), {}, Fails(
         5439013, "$dateTrunc requires 'unit' to be a string, but got int")),
     ("dateTrunc", cut(CAKE, "century"), {}, Fails(9)),

@@ -130,7 +130,7 @@ PART_CASES: list[Case] = [
     ("year", {"$year": {"timezone": "GMT"}}, {}, Fails(40539)),
     ("year", {"$year": {}}, {}, Fails(40539)),
     ("year", {"$year": {"date": OID, "timezone": 5}}, {}, Fails(
-        40533, "$year requires a string for the timezone argument, but was given a int (5)")),
+        40517, "timezone must evaluate to a string, found int")),
     ("year", {"$year": {"date": OID, "timezone": "DoesNotExist"}}, {}, Fails(
         40485, 'unrecognized time zone identifier: "DoesNotExist"')),
     ("year", {"$year": {"date": OID, "timezone": "america/new_york"}}, {}, Fails(40485)),

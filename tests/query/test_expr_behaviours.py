@@ -914,7 +914,7 @@ CASES: list[Case] = [
         Err(5439010),
     ),
     ("aggregation/dateTrunc", {}, {"$dateTrunc": {"unit": "day"}}, Err(5439009)),
-    ("aggregation/dateTrunc", {}, {"$dateTrunc": {"date": 5, "unit": "day"}}, Err(5439012)),
+    ("aggregation/dateTrunc", {}, {"$dateTrunc": {"date": 5, "unit": "day"}}, Err(5166307)),
     ("aggregation/dateTrunc", {}, {"$dateTrunc": 1}, Err(5439007)),
     (
         "aggregation/dateTrunc",
@@ -1004,7 +1004,7 @@ CASES: list[Case] = [
         "aggregation/hour",
         {},
         {"$hour": {"date": DatetimeMS(1392029442389), "timezone": 5}},
-        Err(40533),
+        Err(40517),
     ),
     ("aggregation/hour", {}, {"$hour": "x"}, Err(16006)),
     ("aggregation/hour", {}, {"$hour": {"date": DatetimeMS(1392029442389), "x": 1}}, Err(40535)),

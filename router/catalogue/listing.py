@@ -1,0 +1,71 @@
+"""The rows of `$listClusterCatalog`: what the shards keep, and how it is spread over them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from psdb_base.values import Document
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+    from psdb_router.servers.shards import Shard
+
+_CHUNK_MEGABYTES: Final = 128
+
+
+async def _rows(server: Shard, db: str, command: Document) -> list[Document]:
+    cursor = (await server.command(db, command))["cursor"]
+    rows: list[Document] = cursor["firstBatch"]
+    while cursor["id"]:
+        more = {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2]}
+        cursor = (await server.command(db, more))["cursor"]
+        rows += cursor["nextBatch"]
+    return rows
+
+
+async def cluster_catalogue(router: Router, db: str, spec: Document) -> list[Document]:
+    """Return a row for each collection of a database; on `admin`, of the whole cluster."""
+    config = router.routing.config
+    tracked = {row["_id"]: row for row in await _rows(config, "config", {"find": "collections"})}
+    homes = {"admin": "config", "config": "config"} | {
+        row["_id"]: row["primary"] for row in await _rows(config, "config", {"find": "databases"})
+    }
+    found = []
+    for name in sorted(homes.keys() if db == "admin" else homes.keys() & {db}):
+        home = (await router.routing.primary_target(name, create=False)).channel
+        for row in await _rows(home, name, {"listCollections": 1}):
+            ns = f"{name}.{row.pop('name')}"
+            spread = await _spread(config, tracked.get(ns), homes[name], spec)
+            found.append({"ns": ns, "db": name, **row, **spread})
+    return found
+
+
+async def _spread(config: Shard, row: Document | None, home: str, spec: Document) -> Document:
+    """Return what the config servers know of a collection, as far as it is asked for."""
+    told: Document = {"sharded": False}
+    if row is not None and not row.get("unsplittable"):
+        told = {"sharded": True, "shardKey": row["key"]}
+        if spec.get("balancingConfiguration"):
+            told |= await _balancing(config, row)
+    if spec.get("tracked"):
+        told["tracked"] = row is not None
+    if spec.get("shards"):
+        told["shards"] = [home]
+        if row is not None:
+            owners = {"distinct": "chunks", "key": "shard", "query": {"uuid": row["uuid"]}}
+            told["shards"] = (await config.command("config", owners))["values"]
+    return told
+
+
+async def _balancing(config: Shard, row: Document) -> Document:
+    reasons = {
+        "enableBalancing": not row.get("noBalance"),
+        "allowMigrations": row.get("permitMigrations", True),
+    }
+    settings = await _rows(config, "config", {"find": "settings", "filter": {"_id": "chunksize"}})
+    usual = settings[0].get("value") if settings else _CHUNK_MEGABYTES
+    return {
+        "balancingEnabled": all(reasons.values()), "balancingEnabledReason": reasons,
+        "autoMergingEnabled": row.get("enableAutoMerge", True),
+        "chunkSize": row.get("maxChunkSizeBytes", 0) / 2**20 or usual,
+    }
