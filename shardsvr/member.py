@@ -43,6 +43,7 @@ from psdb_shardsvr.pipelines import spill
 from psdb_shardsvr.replication import periodic_noops
 from psdb_shardsvr.road import MemberSteps
 from psdb_shardsvr.sharding import config_servers, recovery
+from psdb_shardsvr.sharding.primary_only import retrieve_error
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.past import WINDOW, History
@@ -357,6 +358,7 @@ class Member(Node):
 
         """
         task = self.detach(change)
+        task.add_done_callback(retrieve_error)
         try:
             with nullcontext() if works else waiting():
                 if op is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from psdb_shardsvr.planning.indexes import natural_direction
 from typing import Any
 
 from bson.int64 import Int64
@@ -20,6 +19,7 @@ from psdb_server.replies import document_elements
 from psdb_shardsvr.catalogue.collections import find_collection, member_of
 from psdb_shardsvr.catalogue.query_settings import apply_query_settings
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
+from psdb_shardsvr.planning.indexes import natural_direction
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog import is_log
 from psdb_shardsvr.transactions.past import time_of

@@ -58,8 +58,7 @@ async def read(request: Request) -> Reply:
 async def give_sessions(request: Request) -> Reply:
     """Tell other shards what sessions have done: a write that is retried there was done here."""
     member = member_of(request)
-    parts = list(session_parts(member))
-    await member.engine.committed(member.engine.log_end)
+    parts = list(await session_parts(member))
     for host in request.args["toHosts"]:
         for rows in parts:
             await member.sharding.hand_over(host, {"_shardsvrTakeSessions": 1, "sessions": rows})

@@ -89,16 +89,7 @@ async def block(request: Request) -> Reply:
 async def unblock(request: Request) -> Reply:
     """Take over the outcome of a change of the catalogue, and open the section."""
     args, member = request.args, member_of(request)
-
-    async def open_again() -> MongoError | None:
-        try:
-            await participant_block.open_again(member.sharding, args["id"], args["ns"])
-        except MongoError as error:  # a step-down may come when nobody waits any more
-            return error.anew()
-        return None
-
-    if (failure := await member.catalogue(open_again())) is not None:
-        raise failure.anew()
+    await member.catalogue(participant_block.open_again(member.sharding, args["id"], args["ns"]))
     return {}
 
 

@@ -47,7 +47,7 @@ async def clone_database(state: ShardingState, op: Operation, args: Document) ->
         cloned = [
             one for one in state.member.engine.collections(db) if one.ns not in sharded
         ]
-        for rows in session_parts(state.member):  # a write that is retried there was done here
+        for rows in await session_parts(state.member):  # a write retried there was done here
             await tell({
                 "_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows,
             })

@@ -235,7 +235,7 @@ class Donation(SectionHolder):
             "range": self.document["range"], "fromShard": self.member.shard_name,
             "epoch": own.version.epoch, "timestamp": own.version.timestamp,
         })
-        await self._send([], [], session_rows(self.member))
+        await self._send([], [], await session_rows(self.member))
 
     async def _send(
         self, records: list[Record], removed: list[Any], sessions: list[_SessionRow]
@@ -353,18 +353,24 @@ class Donation(SectionHolder):
                 ) from error
 
 
-def session_rows(member: Member) -> list[_SessionRow]:
-    """Return what all sessions have done."""
-    return [
+async def session_rows(member: Member) -> list[_SessionRow]:
+    """Return what all sessions have done, once that is committed.
+
+    A recipient keeps it even where the move fails, and answers retries by it: a write that was
+    undone here would be acknowledged there.
+    """
+    rows = [
         (lsid, record.txn_number, record.runs)
         for lsid, record in member.engine.sessions.snapshot().items()
     ]
+    await member.engine.committed(member.engine.log_end)
+    return rows
 
 
-def session_parts(member: Member) -> Iterator[list[Document]]:
+async def session_parts(member: Member) -> Iterator[list[Document]]:
     """Give what all sessions have done, as a recipient notes it, in messages of bounded size."""
-    for rows in _by_size(session_rows(member), _session_bytes):
-        yield [_session_document(*row) for row in rows]
+    parts = _by_size(await session_rows(member), _session_bytes)
+    return ([_session_document(*row) for row in rows] for rows in parts)
 
 
 def _session_bytes(row: _SessionRow) -> int:

@@ -129,13 +129,13 @@ def detached(handler: Handler) -> Handler:
 
         member: Any = request.node  # a member; its class comes after this module
         task: asyncio.Task[Reply] = member.keep(work())
-        task.add_done_callback(_retrieve_error)
+        task.add_done_callback(retrieve_error)
         return await request.op.watch(task)
 
     return answer
 
 
-def _retrieve_error(task: asyncio.Task[Any]) -> None:
+def retrieve_error(task: asyncio.Task[Any]) -> None:
     """Take note of an error that nobody may be waiting for."""
     if not task.cancelled():
         task.exception()

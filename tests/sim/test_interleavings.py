@@ -232,3 +232,38 @@ def test_a_chunk_that_moves_takes_no_half_of_a_transaction_along() -> None:
         assert await values(client) == [1, 0]
 
     run(script)
+
+
+@pytest.mark.parametrize("command", ["moveChunk", "movePrimary"])
+def test_a_move_tells_of_no_write_that_may_be_undone(command: str) -> None:
+    async def script(trial: Scripted) -> None:
+        client, near, far = await begin(trial)
+        await client.command("admin", {"movePrimary": DB, "to": "shard0"})
+        writer, hand_over = trial.direct(near), near.member.sharding.hand_over
+        reached, written = asyncio.Event(), asyncio.Event()
+
+        async def held_up(host: str, body: Document) -> Document:
+            reply = await hand_over(host, body)
+            reached.set()
+            await written.wait()
+            return reply
+
+        await writer.command("other", {"create": "c"})
+        near.member.sharding.hand_over = held_up
+        what = {command: f"{DB}.items", "find": {"k": NEAR}}
+        move = {**(what if command == "moveChunk" else {command: DB}), "to": "shard1"}
+        moving = asyncio.ensure_future(client.command("admin", move))
+        await reached.wait()
+        cut_off(trial, near, "shard0")
+        insert = {"insert": "c", "documents": [{}], "lsid": writer.lsid, "txnNumber": Int64(1)}
+        writing = asyncio.ensure_future(writer.command("other", insert))
+        await asyncio.sleep(0.1)
+        written.set()
+        await asyncio.sleep(0.3)
+        session = SessionId(bytes(writer.lsid["id"]))
+        assert near.member.engine.sessions.get(session) is not None
+        assert far.member.engine.sessions.get(session) is None
+        trial.fabric.heal()
+        await asyncio.gather(moving, writing, return_exceptions=True)
+
+    run(script)
