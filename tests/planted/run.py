@@ -72,7 +72,22 @@ def by_test(fault: Fault) -> str:
     return ""
 
 
-FINDERS = {"scripts": by_scripts, "sim": by_sim, "storm": by_storm, "test": by_test}
+def by_transactions(fault: Fault) -> str:
+    """Run simulated clusters with transactions until one breaks."""
+    from sim.ambushed_commits import AmbushedCommits
+
+    for seed in range(SIM_SEEDS_MAX):
+        try:
+            AmbushedCommits(seed).run()
+        except Exception as error:
+            return f"seed {seed}: {type(error).__name__} {str(error)[:80]}"
+    return ""
+
+
+FINDERS = {
+    "scripts": by_scripts, "sim": by_sim, "storm": by_storm, "test": by_test,
+    "transactions": by_transactions,
+}
 
 
 def find(name: str) -> int:

@@ -8,11 +8,16 @@ from planted.fault import Fault
 
 PREPARED: Final = "psdb_store.transactions.prepared"
 COMMANDS: Final = "psdb_shardsvr.commands.transactions"
+TWO_PHASES: Final = "psdb_shardsvr.transactions.two_phase_commit"
 SECTIONS: Final = "psdb_shardsvr.sharding.critical_sections"
 
 
 def _left_out(name: str, test: str, module: str, old: str, new: str = "") -> Fault:
     return Fault(name, ((module, old, new),), finders=("test",), script=test)
+
+
+def _by_seeds(name: str, module: str, old: str, new: str = "") -> Fault:
+    return Fault(name, ((module, old, new),), finders=("transactions",))
 
 
 FAULTS: tuple[Fault, ...] = (
@@ -99,5 +104,32 @@ FAULTS: tuple[Fault, ...] = (
         "a chunk moves while something is prepared in it",
         "sim.test_interleavings:test_a_chunk_that_moves_takes_no_half_of_a_transaction_along",
         SECTIONS, "                await prepared.settled(ns)\n",
+    ),
+    _by_seeds("a commit's time may lie before a vote's", TWO_PHASES, "max(votes)", "min(votes)"),
+    _by_seeds(
+        "a decision is told before it is committed", "psdb_shardsvr.sharding.coordinator",
+        "                self.end_phase()\n            await self.settled()\n",
+        "                self.end_phase()\n"
+        '            if self.kind.name != "commitTransaction":\n'
+        "                await self.settled()\n",
+    ),
+    _by_seeds(
+        "who is prepared decides alone when it is asked", COMMANDS,
+        "            await prepared.ended\n",
+        '            member.engine.transactions.abort_prepared(prepared, "commitTransaction")\n',
+    ),
+    _by_seeds(
+        "the outcome is not kept in the session's record", PREPARED,
+        "            if record is None or record.txn_number <= prepared.number:\n",
+        "            if False:\n",
+    ),
+    _by_seeds(
+        "a snapshot may be older than a move", "psdb_shardsvr.sharding.versions",
+        "            raise MongoError(\n                Code.SNAPSHOT_UNAVAILABLE,",
+        "            MongoError(\n                Code.SNAPSHOT_UNAVAILABLE,",
+    ),
+    _by_seeds(
+        "a new primary forgets whom it has asked to prepare", TWO_PHASES,
+        "    service.take_up((TWO_PHASE_COMMIT,))\n",
     ),
 )

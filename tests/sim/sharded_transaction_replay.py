@@ -8,15 +8,15 @@ from __future__ import annotations
 import sys
 
 from sim import by_hand
+from sim.ambushed_commits import AmbushedCommits
 from sim.sharded import SECONDS
 from sim.sharded_replay import row, totals_of
-from sim.sharded_transactions import TransactionsOverShards
 
 
 def main(arguments: list[str]) -> int:
     """Run what the command line asks for; 1 when a seed failed."""
     return by_hand.main(
-        arguments, about=__doc__, make=TransactionsOverShards, row=row, totals=totals_of,
+        arguments, about=__doc__, make=AmbushedCommits, row=row, totals=totals_of,
         seconds=SECONDS,
     )
 

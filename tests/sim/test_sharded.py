@@ -17,10 +17,10 @@ from psdb_shardsvr.sharding.donor import Donation
 from psdb_shardsvr.sharding.ownership import Guard
 from psdb_shardsvr.sharding.range_deletion import Readers
 from psdb_shardsvr.sharding.versions import Versions
+from sim.ambushed_commits import AmbushedCommits
 from sim.linearizable import Undecided
 from sim.loop import SimulationError
 from sim.sharded import run_seed
-from sim.sharded_transactions import TransactionsOverShards
 from sim.workload import Violation
 
 COUNT = int(os.environ.get("PSDB_SHARDED_SEEDS", "4"))
@@ -46,7 +46,7 @@ def test_a_sharded_cluster_keeps_its_promises(seed: int) -> None:
 def test_transfers_between_shards_are_whole(seed: int) -> None:
     """Every snapshot shows the same total, and no transfer by half."""
     try:
-        result = TransactionsOverShards(seed).run()
+        result = AmbushedCommits(seed).run()
     except Exception as error:
         pytest.fail(f"PSDB_SEED={seed}: {type(error).__name__}: {error}")
     assert result.operations > 0

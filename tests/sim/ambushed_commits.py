@@ -1,0 +1,121 @@
+"""Transactions over shards, with faults that wait for the moment between prepare and commit.
+
+Beside all that happens in `sharded_transactions`, a primary that has something prepared loses its
+power or its set, and some clients ask the other router while their commit is on its way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from sim.client import ConnectionLost
+from sim.cluster import SimNode
+from sim.replica_workload import DB, Worker
+from sim.sharded_transactions import TransactionsOverShards
+from sim.sharded_transfers import ShardedTransfers
+from sim.workload import expect
+
+LOOK_SECONDS = 0.004
+
+
+class Receipts(ShardedTransfers):
+    """Inserts pairs of documents that lie far apart, and is impatient for the commit's answer.
+
+    No two meet, so many get as far as a commit. A pair is there exactly if its commit was answered.
+    """
+
+    async def attempt(self, mark: str, source: str, target: str) -> bool:
+        del mark, source, target
+        self.inner, self.token = self.rng.choice(self.routers), {}
+        self.txn_number += 1
+        pair = [{"_id": f"{side}/{self.name}/{self.txn_number}"} for side in "az"]
+        try:
+            reply = await self.send({"insert": "receipts", "documents": pair, **self.BEGIN})
+        except ConnectionLost:
+            return False
+        except MongoError as error:
+            return self.failed(error)
+        expect("writeErrors" not in reply, f"{self.name}: {reply}")
+        committed = await (self.ask_both() if self.rng.random() < 0.5 else self.commit())
+        if committed:
+            self.acknowledged += [row["_id"] for row in pair]
+        return committed
+
+    async def ask_both(self) -> bool:
+        """Send the commit late or twice by its own router, after asking the other one."""
+        own = self.inner
+        body = self.part({"commitTransaction": 1, "recoveryToken": self.token})
+        if self.rng.random() < 0.5:
+            with contextlib.suppress(ConnectionLost, MongoError):
+                await own.command("admin", body)
+            await asyncio.sleep(self.rng.random() * 0.1)
+            return await self.commit()
+        self.inner = next(router for router in self.routers if router is not own)
+        committed = await self.commit()
+        with contextlib.suppress(ConnectionLost, MongoError):
+            await own.command("admin", body)
+        return committed
+
+    async def step(self) -> None:
+        await self.attempt("", "", "")
+
+    def check(self, state: dict[str, dict[str, Document]]) -> None:
+        there = {key for key in state["receipts"] if f"/{self.name}/" in key}
+        wrong = there.symmetric_difference(self.acknowledged)
+        expect(not wrong, f"{self.name} was told otherwise of {sorted(wrong)[:5]}")
+
+
+class AmbushedCommits(TransactionsOverShards):
+    """One run; everything about it follows from the seed."""
+
+    sharded: Document = {**TransactionsOverShards.sharded, "receipts": {"_id": 1}}  # noqa: RUF012
+
+    async def prepare(self) -> None:
+        await super().prepare()
+        client, ns, middle = self.router_client(), f"{DB}.receipts", {"_id": "m"}
+        await self.surely(client, {"split": ns, "middle": middle})
+        await self.surely(client, {"moveChunk": ns, "find": middle, "to": self.shards[-1]})
+        await client.close()
+
+    def workers(self) -> list[Worker]:
+        client = self.router_client
+        return [
+            *super().workers(),
+            *(Receipts(self.books, f"receipt{n}", client(), client().inner) for n in range(2)),
+        ]
+
+    async def chaos(self) -> None:
+        await asyncio.gather(super().chaos(), self.ambush())
+
+    async def ambush(self) -> None:
+        """Hit primaries that have something prepared, one every few seconds."""
+        await asyncio.sleep(self.rng.random() * 6)  # much stands still after the first
+        while not self.stopping:
+            await asyncio.sleep(LOOK_SECONDS)
+            group = self.groups[self.rng.choice(self.shards)]
+            for node in group:
+                if has_prepared(node):
+                    self.note(f"ambush {node.name}")
+                    self.counts["ambush"] = self.counts.get("ambush", 0) + 1
+                    await self.hit(node, group)
+                    await asyncio.sleep(self.rng.random() * 6)
+
+    async def hit(self, node: SimNode, group: list[SimNode]) -> None:
+        """Cut a primary off from its set, while others still hear it; then its power."""
+        others = [other.name for other in group if other is not node]
+        for other in others:
+            self.fabric.cut(node.name, other, both=True)
+        await asyncio.sleep(self.rng.choice([0.0, 0.02, 0.5]))
+        node.cut_power()
+        for other in others:
+            self.fabric.heal(node.name, other)
+
+
+def has_prepared(node: SimNode) -> bool:
+    """Tell whether a machine is a primary between prepare and commit."""
+    if node.node is None or not node.member.is_primary:
+        return False
+    return bool(len(node.member.engine.state.prepared))
