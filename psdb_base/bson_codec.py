@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from bson import _cbson  # type: ignore[attr-defined]
+import bson
 from bson.binary import UuidRepresentation
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
@@ -44,9 +44,10 @@ OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
 
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_MESSAGE_MAX
 """A document of no more bytes cannot nest too deep."""
-_c_decode: Final = _cbson._bson_to_dict  # noqa: SLF001 -- the fast entry, without per-call set-up
-_c_decode_all: Final = _cbson._decode_all  # noqa: SLF001
-_c_encode: Final = _cbson._dict_to_bson  # noqa: SLF001
+# Where PyMongo was installed without a compiler (Alpine), these are its Python equivalents.
+_c_decode: Final = bson._bson_to_dict  # noqa: SLF001 -- the fast entry, without per-call set-up
+_c_decode_all: Final = bson._decode_all  # noqa: SLF001
+_c_encode: Final = bson._dict_to_bson  # noqa: SLF001
 _CANNOT: Final = (
     InvalidDocument, OverflowError, UnicodeError, RecursionError, ValueError, TypeError,
     SystemError,  # of binaries of subtype 255, by older PyMongos
@@ -78,7 +79,7 @@ def decode(raw: bytes) -> Document:
 
 def decode_plain(raw: bytes) -> Document:
     """Decode bytes that are known to be plain (see `is_plain`), without any check."""
-    return _c_decode(raw, OPTIONS)  # type: ignore[no-any-return]
+    return _c_decode(raw, OPTIONS)
 
 
 def encode(doc: Mapping[str, Any]) -> bytes:
