@@ -6,11 +6,13 @@ Each option of the file becomes a flag before those of the command line, which t
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+from psdb.text_files import open_text
 from psdb.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
 
 ROLES: Final = ("configsvr", "router", "shardsvr", "up")
@@ -164,12 +166,21 @@ def _path_in(argv: list[str]) -> str | None:
     return None
 
 
+_PASTED: Final = re.compile(r"^[ \xa0]*(\w+:[ \xa0]*)?", re.MULTILINE)
+"""Where text from a web page has no-break spaces that are meant as plain ones."""
+
+
+def _plain_spaces(found: re.Match[str]) -> str:
+    return found[0].replace("\xa0", " ")
+
+
 def flags_of(path: str, command: str) -> list[str]:
     """Return the flags that a configuration file stands for."""
     import yaml
 
     try:
-        content = yaml.safe_load(Path(path).read_text(encoding="utf-8"))
+        with Path(path).open("rb") as file, open_text(file) as text:
+            content = yaml.safe_load(_PASTED.sub(_plain_spaces, text.read()))
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
     except yaml.YAMLError as error:

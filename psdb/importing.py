@@ -223,6 +223,8 @@ def _rows(source: TextIO, options: argparse.Namespace) -> Iterator[dict[str, Any
     elif not names:
         raise ToolError("must specify --fields or --headerline to import this file type")
     cells = Cells(options, separator)
+    if header is not None:
+        cells.look_at(header)
     for row in table:
         values = cells.read(row[0], header.of(row) if header is not None else _by_place(names, row))
         if values is not None:

@@ -57,6 +57,14 @@ class Progress:
             self._next = now + self._every
             self._tell(now - self._began)
 
+    def reach_of(self, done: int, total: int) -> None:
+        """Say how much is done of work whose size is learned on the way."""
+        self._total = total
+        if done < total:
+            self.reach(done)
+        else:
+            self._clear()
+
     def over(self, rows: Iterable[T]) -> Iterator[T]:
         """Give rows on and count them."""
         for row in rows:
@@ -93,7 +101,11 @@ class Progress:
         self, kind: type[BaseException] | None, error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
+        self._clear()
+
+    def _clear(self) -> None:
         if self._drawn:
+            self._drawn = False
             self._out.write(_CLEAR_LINE)
             self._out.flush()
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from psdb import first_user, folders, metrics
+from psdb import first_user, folders, metrics, recovery_bar
 from psdb.dashboard import child as dashboard
 from psdb.key_file import KeyFileError, read_keys
 from psdb.signals import stop_signals
@@ -242,7 +242,9 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
         cache_bytes = options.cacheSizeMB * 2**20
     else:
         cache_bytes = max((memory_total_bytes() - 2**30) // 2, _CACHE_BYTES_MIN)
-    settings = StoreOptions(set_apart=True, cache_bytes=cache_bytes)
+    settings = StoreOptions(
+        set_apart=True, cache_bytes=cache_bytes, on_loading=recovery_bar.of_this_process()
+    )
     if options.oplogSize is not None:
         settings = replace(settings, oplog_bytes=options.oplogSize * 2**20)
     if options.oplogMinRetentionHours is not None:

@@ -16,6 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from psdb import recovery_bar
 from psdb.cluster_setup import AS_CLIENT, Formation, NotFormedError
 from psdb.dashboard import child as dashboard
 from psdb.fork_server import Child, ForkServer, Main
@@ -130,6 +131,9 @@ class _Supervisor:
         self._start("configsvr", "shardsvr")
         formed = loop.create_task(self._formation().form())
         stopped = loop.create_task(self._stopping.wait())
+        logs = [self._layout.log(process) for process in self._layout.processes]
+        bar = loop.create_task(recovery_bar.of_children(logs))
+        formed.add_done_callback(lambda _: bar.cancel())
         formed.add_done_callback(lambda _: stopped.cancel())
         try:
             await stopped

@@ -27,6 +27,12 @@ class Cells:
         self._first: dict[str, tuple[int, Any]] = {}
         self._told: set[tuple[str, str]] = set()
 
+    def look_at(self, header: tables.Header) -> None:
+        """Tell what is taken for the name of a lone column: a title above it looks the same."""
+        names = [name for name in header.names if name]
+        if len(names) == 1 and " " in names[0]:
+            self._tell(header.line, names[0], "name", f"{names[0]!r} is taken for a column's name")
+
     def read(self, line: int, cells: Iterable[tuple[str, str]]) -> list[tuple[str, Any]] | None:
         """Return a row's names and values; None for one that `--parseGrace` leaves out."""
         found, options = [], self._options

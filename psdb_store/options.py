@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import Struct
@@ -35,6 +36,7 @@ class StoreOptions(Struct, frozen=True):
         history_bytes: It is let go earlier when it has grown beyond this.
         set_apart: Have the garbage collector look no more at what was loaded (a process-wide
             effect).
+        on_loading: Is told, in place of the log, how many documents a start has read, of how many.
 
     """
 
@@ -56,6 +58,7 @@ class StoreOptions(Struct, frozen=True):
     history_ms: int = 0
     history_bytes: int = 64 * 1024 * 1024
     set_apart: bool = False
+    on_loading: Callable[[int, int], None] | None = None
 
     @property
     def segment_limit_bytes(self) -> int:

@@ -43,7 +43,7 @@ from psdb_world.ports import Disk, World
 
 _WARM_PAUSE_SECONDS: Final = 0.001
 _WORTH_TELLING_DOCUMENTS: Final = 100_000
-_PROGRESS_DOCUMENTS: Final = 500_000
+_PROGRESS_SECONDS: Final = 1.0
 _BITE_DOCUMENTS: Final = 50_000
 """So many records at a time are set apart from the garbage collector."""
 _BEGINNING: Final = re.compile(
@@ -67,6 +67,25 @@ async def open_data_file(
     return DataFile(entry["path"], home, entry["bytes"], entry["lines"], digest)
 
 
+class _Progress:
+    """How far a start is with the documents of all collections."""
+
+    def __init__(self, world: World, options: StoreOptions, total: int) -> None:
+        self._log, self._clock = world.log.bind(component="RECOVERY"), world.clock
+        self._watcher, self._total = options.on_loading, total
+        self._told = world.clock.monotonic()
+        self.finished = 0
+
+    def reach(self, ns: str, count: int) -> None:
+        """Tell how many of one collection are read."""
+        done, now = min(self.finished + count, self._total), self._clock.monotonic()
+        if self._watcher is not None:
+            self._watcher(done, self._total)
+        elif now - self._told >= _PROGRESS_SECONDS:
+            self._told = now
+            self._log.info(7100006, "Loading a collection", ns=ns, documents=done, of=self._total)
+
+
 async def load_collections(
     world: World, cold: Cold, catalogue: Catalogue, rows: list[dict[str, Any]],
     options: StoreOptions, at: int,
@@ -83,6 +102,7 @@ async def load_collections(
 
     """
     log, wall_ms = world.log.bind(component="RECOVERY"), world.clock.now_ms()
+    progress = _Progress(world, options, sum(row["count"] for row in rows if row["files"]))
     for fields in rows:
         db, _, name = fields["ns"].partition(".")
         made = read_document(fields["options"])[1]
@@ -90,7 +110,8 @@ async def load_collections(
         for spec in fields["indexes"]:
             attach_index(c, make_index(c, read_document(spec)[1], wall_ms))
         if fields["files"]:
-            await load_collection(world, cold, c, fields, options, at)
+            await load_collection(world, cold, c, fields, options, at, progress)
+            progress.finished += c.count
             if c.count >= _WORTH_TELLING_DOCUMENTS:
                 log.info(
                     7100005, "Loaded a collection",
@@ -102,7 +123,8 @@ async def load_collections(
 
 
 async def load_collection(
-    world: World, cold: Cold, c: Collection, fields: dict[str, Any], options: StoreOptions, at: int
+    world: World, cold: Cold, c: Collection, fields: dict[str, Any], options: StoreOptions, at: int,
+    progress: _Progress,
 ) -> None:
     """Read a collection's data file into its records, and fill its indexes.
 
@@ -113,24 +135,21 @@ async def load_collection(
         fields: Its part of the manifest, with one file.
         options: Block size.
         at: Cluster time of the manifest, as a number: the version of every record.
+        progress: Is told how far it is.
 
     Raises StorageDamagedError.
     """
-    log = world.log.bind(component="RECOVERY", ns=c.ns)
     c.data = await open_data_file(world.disk, cold, fields["files"][0], options)
     path = cold.full_path(c.data.path)
     lazy = fields["count"] > options.eager_documents and "dataSize" in fields
     loader = _Loader(c, c.data.home, at, lazy=lazy)
-    progress, bite = _PROGRESS_DOCUMENTS, _BITE_DOCUMENTS
+    bite = _BITE_DOCUMENTS
     async for block in blocks(world.disk, path, c.data.size, options.block_bytes):
         loader.take(path, block)
         if options.set_apart and len(loader.records) >= bite:
             bite += _BITE_DOCUMENTS
             collector.set_apart()
-        if len(loader.records) >= progress:
-            progress += _PROGRESS_DOCUMENTS
-            count = len(loader.records)
-            log.info(7100006, "Loading a collection", documents=count, of=fields["count"])
+        progress.reach(c.ns, len(loader.records))
         await asyncio.sleep(0)
     with collector.building() if options.set_apart else nullcontext():
         loader.finish(fields["dataSize"] if lazy else 0)
