@@ -90,11 +90,11 @@ FINDERS = {
 }
 
 
-def find(name: str) -> int:
-    """Look for one fault here."""
+def find(name: str, *finders: str) -> int:
+    """Look for one fault here: by its own finders, unless some are named."""
     fault = next(fault for fault in FAULTS if fault.name == name)
     plant(fault.patches)
-    for finder in fault.finders:
+    for finder in finders or fault.finders:
         found = FINDERS[finder](fault)
         if found:
             print(f"{name}: {found}", flush=True)
@@ -103,12 +103,12 @@ def find(name: str) -> int:
     return 1
 
 
-def find_apart(name: str, seconds: float = 900.0) -> tuple[int, str]:
+def find_apart(name: str, seconds: float = 900.0, *finders: str) -> tuple[int, str]:
     """Look for one fault in another process."""
     env = {**os.environ, "PYTHONPATH": f"{ROOT}/tests:{ROOT}"}
     done = subprocess.run(
-        [sys.executable, "-m", "planted.run", name], capture_output=True, text=True, env=env,
-        cwd=ROOT, timeout=seconds, check=False,
+        [sys.executable, "-m", "planted.run", name, *finders], capture_output=True, text=True,
+        env=env, cwd=ROOT, timeout=seconds, check=False,
     )
     return done.returncode, done.stdout.strip() or done.stderr.strip()[-400:]
 
@@ -116,7 +116,7 @@ def find_apart(name: str, seconds: float = 900.0) -> tuple[int, str]:
 def main(arguments: list[str]) -> int:
     """Run what the command line asks for."""
     if arguments != ["--all"]:
-        return find(arguments[0])
+        return find(*arguments)
     missed = 0
     for fault in FAULTS:
         code, text = find_apart(fault.name)

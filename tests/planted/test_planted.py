@@ -14,7 +14,10 @@ from planted.table import FAULTS
 
 A_DAY = 3
 _TODAY = datetime.date.today().toordinal()
-QUICK = [fault.name for fault in FAULTS if "sim" not in fault.finders]
+QUICK = [
+    fault.name for fault in FAULTS
+    if "sim" not in fault.finders and fault.finders != ("transactions",)
+]
 TODAYS = [QUICK[(_TODAY * A_DAY + number) % len(QUICK)] for number in range(A_DAY)]
 
 
@@ -55,4 +58,12 @@ def test_a_planted_fault_is_noticed(name: str) -> None:
 @pytest.mark.parametrize("name", [fault.name for fault in FAULTS])
 def test_all_planted_faults_are_noticed(name: str) -> None:
     code, text = find_apart(name, 3000.0)
+    assert code == 0, text
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", [one.name for one in FAULTS if "transactions" in one.finders])
+def test_seeds_notice_a_rule_of_transactions_that_is_left_out(name: str) -> None:
+    code, text = find_apart(name, 800.0, "transactions")
     assert code == 0, text

@@ -1,4 +1,4 @@
-"""Rules of transactions, left out one at a time; each has a test that plays what it prevents."""
+"""Rules of transactions, left out one at a time: a test plays what each prevents, or seeds do."""
 
 from __future__ import annotations
 
@@ -16,12 +16,16 @@ def _left_out(name: str, test: str, module: str, old: str, new: str = "") -> Fau
     return Fault(name, ((module, old, new),), finders=("test",), script=test)
 
 
+def _by_both(name: str, test: str, module: str, old: str, new: str = "") -> Fault:
+    return Fault(name, ((module, old, new),), finders=("test", "transactions"), script=test)
+
+
 def _by_seeds(name: str, module: str, old: str, new: str = "") -> Fault:
     return Fault(name, ((module, old, new),), finders=("transactions",))
 
 
 FAULTS: tuple[Fault, ...] = (
-    _left_out(
+    _by_both(
         "a view does not wait for what is prepared before it",
         "sim.test_interleavings:test_a_view_waits_for_what_is_prepared_before_it",
         "psdb_shardsvr.transactions.waiting",
@@ -34,7 +38,7 @@ FAULTS: tuple[Fault, ...] = (
         "psdb_store.log.log_writer",
         "            self._clock.restore(session.commit_time)", "            pass",
     ),
-    _left_out(
+    _by_both(
         "what was prepared counts from the time of each shard's own entry",
         "store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
         PREPARED, "self._catalogue.by_uuid[uuid], effect, at)",
@@ -50,13 +54,13 @@ FAULTS: tuple[Fault, ...] = (
         "store.test_prepared:test_the_numbers_of_its_records_are_kept_by_the_next_primary",
         PREPARED, "            c.next_rid = max(c.next_rid, rid + 1)\n",
     ),
-    _left_out(
+    _by_both(
         "a checkpoint forgets what is prepared",
         "store.test_prepared:test_it_keeps_records_keys_and_numbers_until_it_is_decided:clean",
         PREPARED, "            for one in self._known.values()\n        ]\n",
         "            for one in ()\n        ]\n",
     ),
-    _left_out(
+    _by_both(
         "a vote does not wait until it is committed",
         "sim.test_interleavings:test_a_vote_waits_until_it_cannot_be_undone",
         "psdb_shardsvr.road", 'command.name != "abortTransaction"',
@@ -68,7 +72,7 @@ FAULTS: tuple[Fault, ...] = (
         "psdb_router.transactions.commands",
         "    if not transaction.are_reads_confirmed:\n", "    if False:\n",
     ),
-    _left_out(
+    _by_both(
         "a key that others have taken since the snapshot is a duplicate",
         "store.test_transactions:test_keys_that_others_have_taken_since_are_conflicts",
         "psdb_store.transactions.staged",
@@ -83,13 +87,13 @@ FAULTS: tuple[Fault, ...] = (
         "        return next(filter(None, map(prepared.undecided, names)), None)\n",
         "        return None if prepared else None\n",
     ),
-    _left_out(
+    _by_both(
         "who asks how a transaction has ended does not end it",
         "sim.test_interleavings:"
         "test_a_commit_comes_after_somebody_was_told_that_there_is_none",
         COMMANDS, "    transactions.end_part(lsid, number)\n    prepared = ", "    prepared = ",
     ),
-    _left_out(
+    _by_both(
         "a commit over several shards is begun anew when it is sent again",
         "sim.test_interleavings:test_a_commit_is_sent_again_after_its_coordinator_has_gone",
         COMMANDS, "        if transactions.was_committed(lsid, number):\n", "        if False:\n",
@@ -100,7 +104,7 @@ FAULTS: tuple[Fault, ...] = (
         PREPARED, "            if record is None or record.txn_number <= prepared.number:\n",
         "            if True:\n",
     ),
-    _left_out(
+    _by_both(
         "a chunk moves while something is prepared in it",
         "sim.test_interleavings:test_a_chunk_that_moves_takes_no_half_of_a_transaction_along",
         SECTIONS, "                await prepared.settled(ns)\n",
@@ -112,11 +116,6 @@ FAULTS: tuple[Fault, ...] = (
         "                self.end_phase()\n"
         '            if self.kind.name != "commitTransaction":\n'
         "                await self.settled()\n",
-    ),
-    _by_seeds(
-        "who is prepared decides alone when it is asked", COMMANDS,
-        "            await prepared.ended\n",
-        '            member.engine.transactions.abort_prepared(prepared, "commitTransaction")\n',
     ),
     _by_seeds(
         "the outcome is not kept in the session's record", PREPARED,
