@@ -67,7 +67,7 @@ def decode(raw: bytes) -> Document:
     """
     if len(raw) > _SHALLOW_BYTES:
         check_depth(raw, NESTING_MESSAGE_MAX)
-    if b"$ref\0" not in raw:
+    if raw.find(b"$ref\0") < 0:
         try:
             doc: Document = _c_decode(raw, OPTIONS)
             if _c_encode(doc, False, OPTIONS, False) == raw:
@@ -75,6 +75,17 @@ def decode(raw: bytes) -> Document:
         except (InvalidBSON, RecursionError, SystemError):
             pass  # the exact decoder words the error
     return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
+
+
+def decode_exactly(raw: bytes) -> Document | None:
+    """Decode by the C codec alone; None unless that gives the same bytes back, and no `$` name."""
+    if 0x24 in raw and _DOLLAR_NAME.search(raw):
+        return None
+    try:
+        doc: Document = _c_decode(raw, OPTIONS)
+        return doc if _c_encode(doc, False, OPTIONS, False) == raw else None
+    except (InvalidBSON, *_CANNOT):
+        return None
 
 
 def decode_plain(raw: bytes) -> Document:
@@ -110,8 +121,8 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
         doc: What it decodes to, when the caller has it.
 
     """
-    doubtful = _DOLLAR_NAME.search(raw) is not None or (
-        (b"\x7f" in raw or b"\xff" in raw) and _NOT_FINITE.search(raw) is not None
+    doubtful = (0x24 in raw and _DOLLAR_NAME.search(raw) is not None) or (
+        (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
     )
     if doc is None:
         doc = decode(raw)

@@ -192,6 +192,16 @@ def document_line(raw: bytes, doc: Document) -> bytes:
         return orjson.dumps(exact)  # scopes within scopes, deeper than orjson goes
 
 
+def simple_line(raw: bytes, doc: Document) -> bytes | None:
+    """Write what `bson_codec.decode_exactly` gave; None unless it is plain."""
+    try:
+        line = b"%b" % orjson.dumps(doc, _hook, _OPTIONS)
+    except orjson.JSONEncodeError:
+        return None
+    # orjson makes null of NaN and infinity too.
+    return line if line.find(b"null") < 0 or bson_codec.is_plain(raw, doc) else None
+
+
 def plain_lines(
     raws: list[bytes], joined: bytes, depth_max: int
 ) -> tuple[list[Document], list[bytes]] | None:

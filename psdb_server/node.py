@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -42,7 +42,7 @@ from psdb_server.labels import ORDERED_CHANGE_CODES, STATE_CHANGE_CODES, labelle
 from psdb_server.operations import Operation, Operations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
 from psdb_server.parsing import KnownBodies, parse
-from psdb_server.precedents import Precedent
+from psdb_server.precedents import Lane, Precedent
 from psdb_server.road import Road
 from psdb_server.sessions import LogicalSessions
 from psdb_wire.connection import Connection, Handler, Stream
@@ -221,18 +221,22 @@ class Node:
         """What a server of sockets calls with each message; a role may have a shorter way."""
         return partial(precedents.handle, self)
 
-    def express(
-        self, connection: Connection, message: Message, known: Precedent,  # noqa: ARG002
-        routed: Routed | None,  # noqa: ARG002
-    ) -> bytes | Awaitable[bytes | None] | None:
-        """Answer a request that has a precedent, and relies on `routed`; None: take the road."""
-        if known.name != "ping" or self.slow_ms <= 0 or self.log.wants(1):
+    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:  # noqa: ARG002
+        """Return what answers requests that have this precedent, and rely on `routed`."""
+        return self._pong if known.name == "ping" else None
+
+    @property
+    def watches_requests(self) -> bool:
+        """Whether every request has to be seen on the road: it is profiled, or sampled."""
+        return False
+
+    def _pong(self, known: Precedent, _connection: Connection) -> bytes | None:
+        if self.slow_ms <= 0 or self.log.wants(1) or self.watches_requests:
             return None
         if not self.sessions.renew(known.lsid):
             return None
         self.operations.counters.begun["ping"] += 1
-        body = replies.close_body(replies.OK_ELEMENT + self.reply_times())
-        return build_op_msg(message.request_id, message.request_id, body)
+        return replies.success(known.request_id, b"", self.reply_times())
 
     async def handle(
         self, connection: Connection, message: Message
@@ -348,13 +352,19 @@ class Node:
             self.operations.counters.failed[op.name] += 1
             self.log.debug(1, 21962, "Assertion while executing command", command=op.name, db=op.db)
         try:
-            every = self.log.wants(1)
-            if (every or micros >= self.slow_ms * 1000) and not self.table[op.name].quiet:
-                if every or self.sample_rate >= 1 or self.world.random.random() < self.sample_rate:
-                    self.log_slow(op, micros, raw, error)
+            self.log_if_slow(op, micros, raw, error)
             self.ended(op, micros, raw, error)
         finally:
             self.operations.end(op, micros)
+
+    def log_if_slow(
+        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+    ) -> None:
+        """Log an operation that was slow and is in the sample; a verbose log has all."""
+        every = self.log.wants(1)
+        if (every or micros >= self.slow_ms * 1000) and not self.table[op.name].quiet:
+            if every or self.sample_rate >= 1 or self.world.random.random() < self.sample_rate:
+                self.log_slow(op, micros, raw, error)
 
     def log_slow(
         self, op: Operation, micros: int, raw: bytes | None, error: Exception | None

@@ -342,11 +342,15 @@ class Operations:
 
     def begin(self, connection: Connection | None, name: str, db: str) -> Operation:
         """Register an operation; the caller ends it with `end`."""
+        if connection is not None:
+            self.counters.begun[name] += 1
+        return self.show(connection, name, db)
+
+    def show(self, connection: Connection | None, name: str, db: str) -> Operation:
+        """Register an operation that the caller counts itself."""
         self._next += 1
         op = Operation(self._next, self._clock, connection, name, db)
         self._running[self._next] = op
-        if connection is not None:
-            self.counters.begun[name] += 1
         return op
 
     def pass_on(self, connection: Connection, name: str, message: Any) -> None:

@@ -3,18 +3,18 @@
 Most of the time of a small request goes into decoding and checking what is the same each time. A
 command that has taken the road and succeeded leaves a *precedent*: its bytes, with holes for its
 documents, session, transaction number and cluster time. A message with the same bytes around the
-holes has passed the same checks, and is offered to the node's express lane (`Node.express`).
+holes has passed the same checks, and is offered to the node's express lane (`Node.lane`).
 
 Invariants: a precedent says what the bytes mean, and that this account may run them. All else that
-the road asks is looked at anew each time. The lane answers exactly as the road would, or does
+the road asks is the lane's to look at. The lane answers exactly as the road would, or does
 nothing: every error is the road's to tell.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from psdb_base import bson_codec
 from psdb_base.session_id import SessionId
@@ -49,11 +49,19 @@ _HOLES: Final = {
     "lsid": (("session", b"\x05id\0\x10\0\0\0\x04", "16s"),),
 }
 """Within these fields, one after the other: a hole's name, the bytes before it, its format."""
+_OPENING: Final = struct.Struct("<4xi4x9si")
+"""A message's id; its opcode, flags and the kind of its first section; the size of that."""
+_FIELDS_AT: Final = _OPENING.size
+_BODY_FIRST: Final = struct.pack("<iIB", OP_MSG, 0, 0)
 _LONG: Final = 0x12
 _MESSAGE_BYTES_MAX: Final = 16 * 1024
 _KEPT: Final = 16
 LEARN_EVERY: Final = 7
 """Of the requests without a precedent so many make one: to make it costs as much as it saves."""
+
+Answer: TypeAlias = bytes | Awaitable[bytes | None] | None
+"""None: the request has to take the road, and nothing of it was done."""
+Lane: TypeAlias = Callable[["Precedent", Connection], Answer]
 
 
 class Precedent:
@@ -65,19 +73,23 @@ class Precedent:
         name, db, target, ns, generic: As of every request like it.
         body: The command without the fields that vary.
         varying: The names of those in its bytes, in order.
-        elements, lsid, txn_number: Of the latest request; the first are those fields, unchecked.
-        memo: What the lane keeps from one request for the next.
+        elements, statement, lsid, txn_number, request_id: Of the latest request: those fields, and
+            the one document of its sequence, both unchecked.
+        lane: What answers; None until the node has been asked for one, and when it has closed.
 
     """
 
     __slots__ = (
-        "_constants", "_number", "_sequence", "_session", "_tail", "_time", "account", "body", "db",
-        "elements", "generic", "head", "lsid", "memo", "name", "ns", "target", "txn_number",
-        "varying",
+        "_constants", "_number", "_sequence", "_session", "_tail", "_tail_bytes", "_time",
+        "account", "body", "db", "elements", "generic", "head", "lane", "lsid", "name", "node",
+        "ns", "request_id", "statement", "target", "txn_number", "varying",
     )
 
-    def __init__(self, connection: Connection, message: Message, body: Document) -> None:
+    def __init__(
+        self, node: Node, connection: Connection, message: Message, body: Document
+    ) -> None:
         """Take a message apart; ValueError for one that is not plain enough."""
+        self.node = node
         self.name, self.db = next(iter(body)), body["$db"]
         self.target, self.account = body[self.name], connection.account
         self.ns = f"{self.db}.{self.target}" if type(self.target) is str else self.db
@@ -95,10 +107,11 @@ class Precedent:
         if len({name for name, *_ in rest}) < len(rest):
             raise ValueError
         self.head = raw[4 : first[3]]
-        self._sequence = message.sequences[0][0] if message.sequences else None
+        self._sequence = message.sequences[0][0].encode() + b"\0" if message.sequences else b""
         self._cut_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
-        self.elements = b""
-        self.memo: Any = None
+        self.elements = self.statement = b""
+        self.request_id = 0
+        self.lane: Lane | None = None
 
     def _cut_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
         """Make the format of what follows the varying fields: constants and holes in turn."""
@@ -118,26 +131,40 @@ class Precedent:
         for _, start, form in holes:
             layout += f"{start - at}s{form}"
             at = start + struct.calcsize(form)
-        self._tail = struct.Struct(f"{layout}{len(raw) - at}s")
-        self._constants = self._tail.unpack(raw[-self._tail.size :])[::2]
+        self._tail_bytes = struct.calcsize(layout) + len(raw) - at
+        tail = raw[-self._tail_bytes :]
+        if self._sequence:  # its kind, its size, its name, and the size of its first document
+            layout += f"{len(raw) - at + 1}si{len(self._sequence)}si"
+            tail += b"\x01size%bsize" % self._sequence
+        else:
+            layout += f"{len(raw) - at}s"
+        self._tail = struct.Struct(layout)
+        self._constants = self._tail.unpack(tail)[::2]
         places = {hole: 2 * number + 1 for number, (hole, _, _) in enumerate(holes)}
         self._session, self._number, self._time = (
             places.get(hole, 0) for hole in ("session", "number", "time")
         )
 
-    def takes(self, message: Message, now: int) -> bool:
-        """Read the values of a message that begins with `head`; False when it is another kind.
+    def takes(self, raw: bytes) -> bool:
+        """Read the values of a whole message that has `head`; False when it is another kind.
 
-        So is one that tells a later cluster time than `now`: that has to be proved.
+        So is one that tells a later cluster time than the node's: that has to be proved.
         """
-        raw, sequences = message.body, message.sequences
-        start, end = 4 + len(self.head), len(raw) - self._tail.size
-        if not (end > start if self.varying else end == start):
+        self.request_id, kind, size = _OPENING.unpack_from(raw)
+        start, end = _FIELDS_AT + len(self.head), BODY_AT + size - self._tail_bytes
+        left = len(raw) - end - self._tail.size
+        if kind != _BODY_FIRST or left < 0 or not (end > start if self.varying else end == start):
             return False
         parts = self._tail.unpack_from(raw, end)
-        if parts[::2] != self._constants or (self._time and parts[self._time] > now):
+        if parts[::2] != self._constants:
             return False
-        if len(sequences) > 1 or (sequences[0][0] if sequences else None) != self._sequence:
+        if self._time and parts[self._time] > self.node.clock.number:
+            return False
+        if self._sequence:
+            if parts[-1] != left + 4 or parts[-3] != left + 8 + len(self._sequence):
+                return False
+            self.statement = raw[-left - 4 :]
+        elif left:
             return False
         lsid = self.lsid
         if self._session and lsid is not None and parts[self._session] != lsid.id:
@@ -149,27 +176,37 @@ class Precedent:
         return True
 
 
-def handle(node: Node, connection: Connection, message: Message) -> Result | Awaitable[Result]:
-    """Answer a message that has come over a socket: by a precedent, or down the road."""
-    if message.flags or message.opcode != OP_MSG or len(message.raw) > _MESSAGE_BYTES_MAX:
-        return node.handle(connection, message)
-    raw, account = message.body, connection.account
+def follow(connection: Connection, raw: bytes) -> Answer:
+    """Answer a message by a precedent, before anybody has taken it apart."""
+    if len(raw) > _MESSAGE_BYTES_MAX:
+        return None
+    account = connection.account
+    known: Precedent
     for known in connection.precedents:
-        if (
-            raw.startswith(known.head, 4) and known.account is account
-            and known.takes(message, node.clock.number)
-        ):
+        if raw.startswith(known.head, _FIELDS_AT) and known.account is account and known.takes(raw):
+            node = known.node
             if not node.fail_points.active and (
                 account is None or node.accounts.is_current(account)
             ):
-                reply = node.express(connection, message, known, known.generic.routed)
-                if reply is not None:
+                lane = known.lane = known.lane or node.lane(known, known.generic.routed)
+                if lane is not None and (reply := lane(known, connection)) is not None:
                     node.operations.counters.express += 1
                     return reply
-            return node.handle(connection, message)
-    connection.unprecedented += 1
-    if connection.unprecedented % LEARN_EVERY:
+            connection.unprecedented -= 1  # it needs no other
+            break
+    return None
+
+
+def handle(node: Node, connection: Connection, message: Message) -> Result | Awaitable[Result]:
+    """Take a message that has come over a socket down the road; some leave a precedent."""
+    if message.flags or message.opcode != OP_MSG or len(message.raw) > _MESSAGE_BYTES_MAX:
         return node.handle(connection, message)
+    if message.compressor is not None and (reply := follow(connection, message.raw)) is not None:
+        return reply
+    connection.unprecedented += 1
+    if connection.unprecedented < LEARN_EVERY:
+        return node.handle(connection, message)
+    connection.unprecedented = 0
     return _learn(node, connection, message)
 
 
@@ -182,14 +219,16 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
         or not body.keys() <= _GENERIC.union((name,), *_FIELDS[name])
         or body.get("writeConcern", {}) not in _CONCERNS or body.get("batchSize", 1) != 1
         or (node.asks_users and connection.account is None and connection.kind is not Peer.SERVER)
+        or any(len(documents) != 1 for _, documents in message.sequences)
         or not _has_succeeded(reply[BODY_AT:])
     ):
         return reply
     try:
-        known = Precedent(connection, message, body)
+        known = Precedent(node, connection, message, body)
     except ValueError:
         return reply
     connection.precedents = (known, *connection.precedents[: _KEPT - 1])
+    connection.shortcut = follow
     return reply
 
 

@@ -16,8 +16,11 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError, without_frames
 from psdb_base.values import Document
 from psdb_server.access.time_proofs import NO_PROOF, Proof
+from psdb_wire.frames import BODY_AT, OP_MSG
 
 OK_ELEMENT: Final = b"\x01ok\x00" + struct.pack("<d", 1.0)
+_EMPTY_SUCCESS_BYTES: Final = len(OK_ELEMENT) + 5
+_HEAD = struct.Struct("<iiii5xi")
 _INT32 = struct.Struct("<i")
 _INT64 = struct.Struct("<q")
 _TIMESTAMP = struct.Struct("<II")
@@ -143,6 +146,13 @@ _KEY_ID: Final = b"\x12keyId\x00"
 _ENDS: Final = b"\x00\x00"
 _HASH_AT: Final = _CLUSTER_TIME_SIGNED.index(_KEY_ID) - 20
 _TIME_AT: Final = _CLUSTER_TIME_SIGNED.index(b"\x11clusterTime\x00") + len(b"\x11clusterTime\x00")
+
+
+def success(request_id: int, elements: bytes, times: bytes) -> bytes:
+    """Return the whole message that answers a request with some elements, `ok`, and the times."""
+    size = len(elements) + len(times) + _EMPTY_SUCCESS_BYTES
+    head = _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
+    return b"".join((head, elements, OK_ELEMENT, times, b"\0"))
 
 
 def close_body(elements: bytes) -> bytes:

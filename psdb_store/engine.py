@@ -257,12 +257,13 @@ class Engine:
         """Everything up to it is committed and will not be undone."""
         return self.versions.commit_index
 
-    def unit(self, by: str = "") -> WriteUnit:
+    def unit(self, by: str = "", unsharded: Collection | None = None) -> WriteUnit:
         """Begin a write unit. No `await` may come before its `commit` or `abort`.
 
         Args:
             by: Who writes, for the log: a user's command by its name, or what `entry` names
                 beside them; "" for what the server notes for itself.
+            unsharded: A collection that the caller knows to have no shard key.
 
         Raises the final error after the disk failed, 10107 while not primary.
         """
@@ -271,7 +272,7 @@ class Engine:
             raise writer.refusal.anew()
         assert not writer.unit_open, "another write unit is open: was there an await within it?"
         writer.unit_open = True
-        return WriteUnit(writer, self.clock.next(), by)
+        return WriteUnit(writer, self.clock.next(), by, unsharded)
 
     async def room(self) -> None:
         """Wait while too many bytes of the log are not committed; call before a large write."""

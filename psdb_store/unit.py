@@ -43,9 +43,11 @@ class WriteUnit:
         "_applied", "_at", "_by", "_effects", "_keyed", "_open", "_statements", "_writer",
     )
 
-    def __init__(self, writer: LogWriter, at: int, by: str) -> None:
+    def __init__(
+        self, writer: LogWriter, at: int, by: str, unsharded: Collection | None = None
+    ) -> None:
         self._by = by
-        self._keyed: tuple[Collection, KeyPattern | None] | None = None
+        self._keyed: tuple[Collection | None, KeyPattern | None] = unsharded, None
         self._writer = writer
         self._at = at
         self._open = True
@@ -98,7 +100,7 @@ class WriteUnit:
             self._effects.append(b'%b%d,"o":%b}' % (c.log_insert, rid, line))
         else:
             self._effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
-        if c.is_capped:
+        if c.options and c.is_capped:
             self._evict(c, rid)
         return record
 
@@ -171,7 +173,7 @@ class WriteUnit:
         else:
             key = key_line(self._shard_key(c), doc)
             line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
-            if c.keeps_images:
+            if c.options and c.keeps_images:
                 effect = effects.with_image(effect, record.raw, old_doc)
         # What plain changes make of a plain document is plain.
         plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
@@ -235,7 +237,7 @@ class WriteUnit:
     def _shard_key(self, c: Collection) -> KeyPattern | None:
         """Return a collection's shard key, looked up once for as long as it is the same one."""
         keyed = self._keyed
-        if keyed is None or keyed[0] is not c:
+        if keyed[0] is not c:
             keyed = self._keyed = c, self._writer.shard_key(c)
         return keyed[1]
 
@@ -304,13 +306,23 @@ class WriteUnit:
         self._close()
         return index
 
+    def commit_statement(
+        self, lsid: SessionId | None, txn_number: int | None, result: bytes
+    ) -> None:
+        """Commit the effects of a command's only statement, whose result is given as BSON."""
+        session = None
+        if lsid is not None and txn_number is not None:
+            session = SessionPart(lsid, txn_number, [(0, 0, result)])
+        self._writer.append_write(self._at, self._effects, self._applied, session, None, self._by)
+        self._open = self._writer.unit_open = False
+
     def _close(self) -> None:
         self._open = False
         self._writer.unit_open = False
 
     def _check(self, c: Collection) -> None:
         assert self._open, "the unit has ended"
-        if c.busy is not None or c.dropped or c.is_view:
+        if c.busy is not None or c.dropped or (c.options and c.is_view):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED if c.dropped else Code.LOCK_BUSY,
                 f"collection {c.ns} {'was dropped' if c.dropped else 'is not writable now'}",

@@ -40,6 +40,7 @@ class Connection:
         account: What the user who has logged in may do, None where nobody has.
         login: A login under way.
         precedents, unprecedented: Its commands that others may follow, and how many followed none.
+        shortcut: Is offered each message as it came. It may answer an OP_MSG without flags.
         certificate: What the client has shown, once it was checked; None without one.
 
     """
@@ -51,6 +52,7 @@ class Connection:
     login: Any = None
     precedents: tuple[Any, ...] = ()
     unprecedented = 0
+    shortcut: Callable[[Connection, bytes], Result | Awaitable[Result]] | None = None
 
     def __init__(self, connection_id: int, peer: tuple[str, int] = ("", 0)) -> None:
         self.id = connection_id

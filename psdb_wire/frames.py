@@ -100,7 +100,7 @@ class FrameReader:
     `limit` is the largest message taken, in bytes, and may be changed at any time.
     """
 
-    __slots__ = ("_chunks", "_error", "_missing", "bad_header", "limit")
+    __slots__ = ("_chunks", "_missing", "bad_header", "error", "limit")
 
     def __init__(self, limit: int = MESSAGE_BYTES_MAX) -> None:
         self.limit = limit
@@ -108,12 +108,8 @@ class FrameReader:
         """The first bytes of the message that was refused, for the reply that says so."""
         self._chunks: list[bytes | bytearray] = []
         self._missing = 0  # bytes still to come; 0 while the length is not known either
-        self._error: MongoError | None = None
-
-    @property
-    def error(self) -> MongoError | None:
+        self.error: MongoError | None = None
         """The error the next `feed` raises: set where good messages came before a bad one."""
-        return self._error
 
     def feed(self, data: bytes) -> list[bytes]:
         """Take the next bytes of the stream; return the messages that are now complete.
@@ -121,7 +117,7 @@ class FrameReader:
         Raises ProtocolError where a message length is below 16 or above the limit. Messages
         before the bad one are returned first, and the error is raised by the next call.
         """
-        if not self._chunks and self._error is None:
+        if not self._chunks and self.error is None:
             size = len(data)
             if size >= HEADER_BYTES:
                 length: int = _int32_at(data)[0]
@@ -130,8 +126,8 @@ class FrameReader:
         return self._feed_slowly(data)
 
     def _feed_slowly(self, data: bytes) -> list[bytes]:
-        if self._error is not None:
-            raise self._error.anew()
+        if self.error is not None:
+            raise self.error.anew()
         messages: list[bytes] = []
         position = 0
         if self._chunks:
@@ -139,7 +135,7 @@ class FrameReader:
         try:
             self._cut(data, position, messages)
         except MongoError as error:
-            self._error = error
+            self.error = error
             if not messages:
                 raise
         return messages
@@ -171,7 +167,7 @@ class FrameReader:
         try:
             length = self._length_at(head, 0)
         except MongoError as error:
-            self._error = error
+            self.error = error
             raise
         self._chunks.append(head)
         self._missing = length - HEADER_BYTES

@@ -53,6 +53,8 @@ from psdb_world.tls import peer_certificate
 QUEUED_MESSAGES_MAX: Final = 16
 """With more messages waiting than this, a connection's socket is not read."""
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
+_WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
+"""Stands for a message that has taken the shortcut."""
 _HTTP_ANSWER: Final = (
     b"HTTP/1.0 200 OK\r\nConnection: close\r\nContent-Type: text/plain\r\n"
     b"Content-Length: 85\r\n\r\n"
@@ -244,6 +246,26 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def _start(self, raw: bytes) -> None:
         """Have one message answered: at once where the handler can."""
+        if self.shortcut is not None and self._phase is IDLE:
+            try:
+                result = self.shortcut(self, raw)
+            except Exception as error:  # noqa: BLE001 -- nothing may end the server
+                self._escaped(error)
+                return
+            if result is not None:
+                traffic = self._traffic
+                traffic.requests += 1
+                traffic.bytes_in += len(raw)
+                if type(result) is bytes:
+                    traffic.bytes_out += len(result)
+                    self._write(result)
+                else:
+                    self._await(_WITHOUT_FLAGS, result)
+                return
+        self._hand_over(raw)
+
+    def _hand_over(self, raw: bytes) -> None:
+        """Take a message apart, and give it to the handler."""
         try:
             message = self._parse(raw)
         except MongoError as error:
@@ -259,9 +281,12 @@ class ServerConnection(Connection, asyncio.Protocol):
         if type(result) is bytes:
             self._reply(message, result)
         elif result is not None:
-            self._answering = message
-            self._phase = self._phase.after[START]
-            self._run(result)  # type: ignore[arg-type]
+            self._await(message, result)
+
+    def _await(self, message: Message, result: Result | Awaitable[Result]) -> None:
+        self._answering = message
+        self._phase = self._phase.after[START]
+        self._run(result)  # type: ignore[arg-type]
 
     def _run(self, result: Stream | Awaitable[Result]) -> None:
         """Have a handler's awaitable or stream run; `_answered` takes its outcome."""

@@ -171,6 +171,11 @@ class Disk(Protocol):
         """Run `work` on the named thread (one a log), in the order of submission."""
         ...
 
+    @property
+    def durable(self) -> bool:
+        """Whether a sync does anything (`--durability`)."""
+        ...
+
     def is_quick(self, thread: str) -> bool:
         """Tell whether the named thread is idle and its disk has been answering at once.
 

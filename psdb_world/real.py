@@ -271,7 +271,8 @@ class RealDisk:
         """Tell whether a thread is idle and its last pieces of work took under a millisecond."""
         worker = self._workers.get(thread)
         return (
-            worker is not None and not worker.unfinished and worker.quick_run >= QUICK_RUN
+            worker is not None and not worker.unfinished
+            and worker.quick_run >= (QUICK_RUN if self.durable else 1)
             and FILES.is_whole  # else it may have to wait for a descriptor
         )
 

@@ -8,7 +8,7 @@ Commands about the router itself run here, those about the whole cluster ask eve
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, Final
 
 from bson.binary import Binary
@@ -27,13 +27,12 @@ from psdb_router.commands.direct import direct_routes, hand_over, may, shard_her
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.reads.cursor_owners import CursorOwners
-from psdb_router.servers.requests import ARRAYS
 from psdb_router.servers.shards import LocalShard, Shard
 from psdb_router.transactions.road import as_part, is_statement
 from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_server.command import Command, Request
 from psdb_server.node import Node
-from psdb_server.precedents import Precedent
+from psdb_server.precedents import Lane, Precedent
 from psdb_server.replies import read_cluster_time, read_cursor
 from psdb_server.road import Layer, Road, Run
 from psdb_wire.connection import Connection, Stream
@@ -106,30 +105,20 @@ class Router(Node):
                     return reply
         return await super().answer(connection, message, body)
 
-    def express(
-        self, connection: Connection, message: Message, known: Precedent, routed: Routed | None
-    ) -> bytes | Awaitable[bytes | None] | None:
-        """Offer a request that has a precedent to the shard of this process that it is for."""
-        name = known.name
-        if name == "ping":
-            return super().express(connection, message, known, routed)
+    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:
+        """Return the lane of the shard of this process that a precedent's requests are for."""
+        if known.name == "ping":
+            return super().lane(known, routed)
         target = self.routing.known(known.db, known.target)
         if type(target) is not Target or type(target.channel) is not LocalShard:
             return None
-        shard, now = target.channel.node, self.world.clock.monotonic
-        if shard is None or shard.fail_points.active or self.sampler.analyzers:
-            return None
-        started = now()
-        reply = shard.express(connection, message, known, target.routed)
-        if reply is not None:
-            counters = self.operations.counters
-            counters.begun[name] += 1
-            counters.micros[name] += int((now() - started) * 1_000_000)
-            if name in ARRAYS:
-                counters.statements[name] += 1
-            if known.lsid is not None:
-                self.sessions.last_use[known.lsid] = started
-        return reply
+        shard = target.channel.node
+        return None if shard is None else shard.lane(known, target.routed)
+
+    @property
+    def watches_requests(self) -> bool:
+        """Whether queries are sampled."""
+        return bool(self.sampler.analyzers)
 
     def compose(self, road: Road, in_transactions: Road | None = None) -> None:
         """Take this road from now on, and see which commands need none of it."""

@@ -8,7 +8,7 @@ answer rests on what may be undone.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakValueDictionary
@@ -27,13 +27,14 @@ from psdb_server.access.ownership import roles_of
 from psdb_server.command import CommandTable, Reply, Request
 from psdb_server.node import Node
 from psdb_server.operations import Operation
-from psdb_server.precedents import Precedent
+from psdb_server.precedents import Lane, Precedent
 from psdb_server.write_concerns import parse_write_concern
-from psdb_shardsvr import express
 from psdb_shardsvr.access.store import AccountStore
 from psdb_shardsvr.catalogue import compatibility
 from psdb_shardsvr.catalogue.settings import Settings, default_concern
 from psdb_shardsvr.change_streams.feed import Feed
+from psdb_shardsvr.express import commands as express
+from psdb_shardsvr.express.lane import Era
 from psdb_shardsvr.maintenance import status, ttl
 from psdb_shardsvr.maintenance.awake import Awake
 from psdb_shardsvr.maintenance.backups import Backups
@@ -55,9 +56,8 @@ from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
-from psdb_wire.connection import Connection, Handler
+from psdb_wire.connection import Handler
 from psdb_wire.connectors import Peer
-from psdb_wire.frames import Message
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
@@ -129,6 +129,7 @@ class Member(Node):
         self.change_feed: Feed | None = None
         self.steps = MemberSteps(self)
         self.transactions = Transactions(self)
+        self.era = Era()
         self.history = History(self)
         self.compose(self.steps.road(), self.steps.road_in_transactions())
 
@@ -142,15 +143,14 @@ class Member(Node):
         """Messages between members, which want no answer, do not go the way of commands."""
         return super().handler if self.replica_set is None else self.replica_set.transport.handle
 
-    def express(
-        self, connection: Connection, message: Message, known: Precedent, routed: Routed | None
-    ) -> bytes | Awaitable[bytes | None] | None:
-        """Answer a request that has a precedent; see `psdb_shardsvr.express`."""
-        if self.profiler.active:
-            return None
-        if known.name == "ping":
-            return super().express(connection, message, known, routed)
-        return express.answer(self, connection, message, known, routed)
+    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:
+        """Return what answers requests that have this precedent; see `psdb_shardsvr.express`."""
+        return super().lane(known, routed) or express.open_lane(self, known, routed)
+
+    @property
+    def watches_requests(self) -> bool:
+        """Whether some database is profiled."""
+        return self.profiler.active
 
     async def start(self) -> None:
         """Open the engine (recovering from its files) and begin background work."""

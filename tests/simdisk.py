@@ -357,6 +357,8 @@ class SimDisk:
             self._later(loop, thread)
         return future
 
+    durable = True
+
     def is_quick(self, thread: str) -> bool:
         """Every second time, so that both ways of writing are simulated."""
         busy = self.dead or self.hung.get(thread) or self._jobs.get(thread)

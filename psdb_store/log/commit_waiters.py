@@ -23,6 +23,8 @@ class CommitWaiters:
 
     def committed(self, index: int) -> None:
         """Let those go on who wait for entries up to `index`."""
+        if not self._waiting:
+            return
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
             if waiter[0] > index:

@@ -246,7 +246,7 @@ def _nature(format_: int, kind: str, by: str) -> bytes:
 def entry_fields(
     index: int,
     term: int,
-    time: Timestamp,
+    at: int,
     wall_ms: int,
     commit: int,
     kind: str,
@@ -263,7 +263,7 @@ def entry_fields(
         b'"index":%d,"term":%d,"time":{"$timestamp":{"t":%d,"i":%d}},"wall":%d,"commit":%d,'
         b'%b,"effects":[%b]'
         % (
-            index, term, time.time, time.inc, wall_ms, commit, _nature(format_, kind, by),
+            index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _nature(format_, kind, by),
             b",".join(effects),
         )
     )  # fmt: skip

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
@@ -46,6 +47,7 @@ class Journal:
         on_durable: Called after each write with the new durable position set.
         on_failure: Called once when a write failed.
         options: Settings; replaced when they change.
+        is_held: Who appends calls `release` in the same turn; no write is scheduled until then.
         commit: Tells the commit index, for local lines.
 
     """
@@ -74,6 +76,7 @@ class Journal:
         self.commit: Callable[[], int] = lambda: 0
         self._pending: list[bytes] = []
         self._pending_first = 0
+        self.is_held = False
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
         self._write_over = Latch()
@@ -120,16 +123,25 @@ class Journal:
         if not self._pending:
             self._pending_first = index
         self._pending.append(line)
-        self._remember(index, bare)
+        self._recent.append((index, bare))
+        self._recent_bytes += len(bare)
+        while self._recent_bytes > self.options.recent_bytes:
+            self._recent_bytes -= len(self._recent.popleft()[1])
+        if not self.is_held:
+            self._schedule()
+
+    def release(self, *, here: bool) -> None:
+        """End `is_held`; with `here` nobody else is writing, who could be waited for."""
+        self.is_held = False
+        if self.options.alone and (here or not self._disk.durable):
+            self.flush_here()
+        if self._pending:
+            self._schedule()
+
+    def _schedule(self) -> None:
         if not self._scheduled and self._writing is None:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._flush)
-
-    def _remember(self, index: int, line: bytes) -> None:
-        self._recent.append((index, line))
-        self._recent_bytes += len(line)
-        while self._recent_bytes > self.options.recent_bytes:
-            self._recent_bytes -= len(self._recent.popleft()[1])
 
     def _flush(self) -> None:
         self._scheduled = False
@@ -177,7 +189,9 @@ class Journal:
         """Return the work that writes one batch, in a new segment when the last is full."""
         segment = self.segments[-1]
         fresh: Segment | None = None
-        format_ = max(segment.format, entry_format(lines[0])) if lines else segment.format
+        format_ = segment.format
+        if lines and format_ < FORMAT:
+            format_ = max(format_, entry_format(lines[0]))
         full = segment.size >= self.options.segment_limit_bytes or format_ > segment.format
         if lines and full and segment.before.index < self.durable.index:
             fresh = self._next_segment(segment, format_)
@@ -188,7 +202,6 @@ class Journal:
         if renewed:
             segment.format, segment.marks = format_, []
             segment.size = len(header_line(segment))
-        path = f"{self._folder}/{segment.name}"
         offset = segment.size + len(head) + len(note)
         for index, line in enumerate(lines, first):
             segment.mark(index, offset)
@@ -197,7 +210,18 @@ class Journal:
         data = b"".join((note, *lines))
         self._noted = self.durable.index
         self._writes += 1
+        if fresh is not None:
+            self.segments.append(fresh)
+        if head or renewed:
+            return self._beginning(segment, head, data, renewed=renewed)
+        return partial(_append_synced, self._file, data)
+
+    def _beginning(
+        self, segment: Segment, head: bytes, data: bytes, *, renewed: bool
+    ) -> Callable[[], DiskFile]:
+        """Return the work that writes a segment's header, and the first batch behind it."""
         file, disk, folder = self._file, self._disk, self._folder
+        path = f"{folder}/{segment.name}"
 
         def work() -> DiskFile:
             target = file
@@ -210,15 +234,12 @@ class Journal:
                 if target.size():
                     target.truncate(0)
                 target.write(head)
-            target.write(data)
-            target.fdatasync()
+            _append_synced(target, data)
             if head:
                 disk.fsync_dir(folder)
                 file.close()
             return target
 
-        if fresh is not None:
-            self.segments.append(fresh)
         return work
 
     def _next_segment(self, segment: Segment, format_: int) -> Segment:
@@ -407,6 +428,12 @@ class Journal:
             gone.append(self.segments.pop(0))
         for segment in gone:
             await self._disk.submit(THREAD, self._remover(segment.name))
+
+
+def _append_synced(file: DiskFile, data: bytes) -> DiskFile:
+    file.write(data)
+    file.fdatasync()
+    return file
 
 
 def _nothing() -> None:

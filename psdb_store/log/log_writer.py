@@ -162,7 +162,7 @@ class LogWriter:
         if len(effects) > 1:  # each has a time in the oplog, and no other entry has it
             self._clock.advance(at + len(effects) - 1)
         fields = entry_fields(
-            index, self.term, time, wall_ms, state.versions.commit_index, kind, effects, session,
+            index, self.term, at, wall_ms, state.versions.commit_index, kind, effects, session,
             by, self.entry_format,
         )
         undecided = state.prepared.oldest_undecided() if len(state.prepared) else 0

@@ -161,6 +161,9 @@ def unpack_runs(runs: list[Run]) -> dict[int, Document]:
 
 def runs_json(runs: list[Run]) -> bytes:
     """Write runs as a JSON list of `[first, last, result]`."""
+    if len(runs) == 1:
+        ((first, last, raw),) = runs
+        return b"[[%d,%d,%b]]" % (first, last, _LINES.get(raw) or _result_line(raw))
     return b"[%b]" % b",".join(
         [b"[%d,%d,%b]" % (first, last, _result_line(raw)) for first, last, raw in runs]
     )

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from bson.timestamp import Timestamp
+from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
@@ -36,8 +36,7 @@ _VERSION_OVERHEAD_BYTES: Final = 350
 """What a version that is kept takes beside its document: record, tombstone, place in the queue."""
 
 
-@dataclass(slots=True)
-class TailEntry:
+class TailEntry(Struct):
     """What an entry did, until it is committed.
 
     Attributes:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Any, Final
 
+from bson.int64 import Int64
 from bson.objectid import ObjectId
 from bson.regex import Regex
 
 from psdb_base import bson_codec, extjson
 from psdb_base.errors import Code, MongoError
+from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.values import UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
@@ -22,6 +24,8 @@ _INT32 = struct.Struct("<i")
 _ID_ELEMENT: Final = b"\x07_id\x00"
 _PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
 """How documents begin whose `_id` is a number, string, binary, ObjectId or date."""
+_SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_STORED_MAX
+_KEPT_AS_IT_IS: Final = frozenset({Int64, bool, float, str})
 _EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
 
 
@@ -98,6 +102,19 @@ def prepare_insert(
     return raw, document
 
 
+def as_it_is(raw: bytes) -> tuple[Document, bytes] | None:
+    """Return a small document and its JSON, if `prepare_insert` would leave it alone."""
+    if raw[4:9] not in _PLAIN_IDS:
+        return None
+    if len(raw) > _SHALLOW_BYTES:
+        bson_codec.check_depth(raw, NESTING_STORED_MAX)
+    document = bson_codec.decode_exactly(raw)
+    line = None if document is None else extjson.simple_line(raw, document)
+    if document is None or line is None or (0x11 in raw and _EMPTY_TIMESTAMP in line):
+        return None
+    return document, line
+
+
 def as_they_are(raws: list[bytes]) -> tuple[list[Document], list[bytes]] | None:
     """Return documents and their JSON, if `prepare_insert` would leave all of them alone."""
     joined = b"".join(raws)
@@ -131,12 +148,23 @@ def _with_id_first(member: Member, raw: bytes, document: Document) -> bytes:
     return _INT32.pack(len(elements) + 5) + elements + b"\x00"
 
 
-def prepare_update(document: Document) -> tuple[bytes, Document]:
-    """Encode an updated document, checking what storage asks of it."""
+def prepare_update(document: Document, old: Document | None = None) -> tuple[bytes, Document]:
+    """Encode an updated document, checking what storage asks of it.
+
+    One that differs from `old` in simple values only is not decoded again, and shares the rest.
+    """
     raw = bson_codec.encode(document)
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise MongoError(
             17419, f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}"
         )
+    if old is not None:
+        for name, value in document.items():
+            if value is not old.get(name) and type(value) not in _KEPT_AS_IT_IS and not (
+                type(value) is int and -(2**31) <= value < 2**31
+            ):
+                break
+        else:
+            return raw, document
     bson_codec.check_depth(raw, NESTING_STORED_MAX)
     return raw, bson_codec.decode(raw)

@@ -1,0 +1,183 @@
+"""The commands that have a lane: a class and a row each."""
+
+from __future__ import annotations
+
+import struct
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.binary import Binary
+from bson.int64 import Int64
+from bson.objectid import ObjectId
+
+from psdb_base import bson_codec, order
+from psdb_base.shard_versions import Routed
+from psdb_base.values import Document
+from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.updates import Update, compile_update
+from psdb_server.precedents import Lane, Precedent
+from psdb_server.replies import close_body, document_elements
+from psdb_shardsvr.express.lane import ExpressLane
+from psdb_shardsvr.writes import documents
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+
+_POINTS: Final = frozenset({Binary, Int64, ObjectId, int, str})
+_QUICK: Final = frozenset({"$inc", "$max", "$min", "$mul", "$set", "$unset"})
+"""Update operators that need no clock and evaluate nothing."""
+_ONE: Final = bson_codec.encode({"n": 1})
+_MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
+_FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
+_BY_INT: Final = b"\x03filter\0\x0e\0\0\0\x10_id\0"
+_BY_OBJECT_ID: Final = b"\x03filter\0\x16\0\0\0\x07_id\0"
+_ID_AT: Final = len(_BY_INT)
+_CURSOR: Final = struct.Struct("<8si12si3s")
+
+
+def _fields(known: Precedent) -> Document:
+    """Return the fields that vary; none when they are others than the precedent's."""
+    fields = bson_codec.decode(close_body(known.elements))
+    return fields if tuple(fields) == known.varying else {}
+
+
+def _only_element(known: Precedent) -> bytes | None:
+    """Return the only statement of a write that has an array of them in its body."""
+    opening = b"\x04%b\0" % known.varying[0].encode()
+    raw = known.elements[len(opening) + len(b"size\x030\0") : -1]
+    return raw if known.elements == opening + close_body(b"\x030\0" + raw) else None
+
+
+def _record(collection: Collection, spec: Any) -> Record | None:
+    if type(spec) is not dict or len(spec) != 1 or type(spec.get("_id")) not in _POINTS:
+        return None
+    return collection.by_id(order.key(spec["_id"]))
+
+
+class Find(ExpressLane):
+    """`find` of a document that is there."""
+
+    counted = "returned"
+    writes = False
+
+    def __init__(self, member: Member, known: Precedent, routed: Routed | None) -> None:
+        super().__init__(member, known, routed)
+        self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": known.ns})
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Look it up; the commonest keys are taken from the bytes."""
+        kind, value = known.elements[:_ID_AT], known.elements[_ID_AT:]
+        if kind == _BY_OBJECT_ID and value[12:] == b"\0":
+            record = collection.by_id(order.OBJECT_ID_LEAD + value[:12])
+        elif kind == _BY_INT and value[4:] == b"\0":
+            record = collection.by_id(order.key(int.from_bytes(value[:4], "little", signed=True)))
+        elif kind.endswith(b"_id\0"):
+            record = _record(collection, _fields(known).get("filter"))
+        else:
+            return None
+        if record is None:
+            return None
+        raw, end = record.raw, self._end
+        return _CURSOR.pack(
+            b"\x03cursor", len(raw) + len(end) + 23, b"\x04firstBatch", len(raw) + 8, b"\x030"
+        ) + raw + end
+
+
+class Insert(ExpressLane):
+    """`insert` of one document."""
+
+    counted = "inserted"
+    looks_up = False
+    is_statement = True
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Insert it."""
+        raw = known.statement or _only_element(known)
+        if raw is None:
+            return None
+        document, line = documents.as_it_is(raw) or (None, None)
+        if document is None:
+            raw, document = documents.prepare_insert(self.member, raw)
+        unit = self.member.engine.unit("insert", collection if self.is_unsharded else None)
+        try:
+            unit.insert(collection, raw, document, line=line)
+            unit.commit_statement(known.lsid, known.txn_number, _ONE)
+        except BaseException:
+            unit.abort()
+            raise
+        return _ONE[4:-1]
+
+
+class UpdateOne(ExpressLane):
+    """`update` of one document that is there, and is changed."""
+
+    counted = "updated"
+    is_statement = True
+    _latest: tuple[bytes, Update] | None = None
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Change it."""
+        raw = known.statement or _only_element(known)
+        one = {} if raw is None else bson_codec.decode(raw)
+        if one.pop("multi", False) is not False or one.pop("upsert", False) is not False:
+            return None
+        if len(one) != 2 or not self.modify(collection, known, one.get("q"), one.get("u")):
+            return None
+        return _MODIFIED[4:-1]
+
+    def modify(
+        self, collection: Collection, known: Precedent, query: Any, spec: Any
+    ) -> tuple[bytes, bytes] | None:
+        """Change a document; return it as it was and is, None where nothing changes."""
+        record = _record(collection, query)
+        if record is None or type(spec) is not dict or not spec or not _QUICK.issuperset(spec):
+            return None
+        text = bson_codec.encode(spec)
+        if self._latest is None or self._latest[0] != text:
+            self._latest = text, compile_update(spec, DEFAULT_CONTEXT)
+        update = self._latest[1]
+        if update.needs_position or not record.is_plain:
+            return None
+        before, old = record.raw, record.peek()
+        raw, new = documents.prepare_update(update.apply(old, {}), old)
+        if raw == before:
+            return None
+        result = _MODIFIED if self.is_statement else close_body(
+            b"%b\x03before\0%b\x03after\0%b" % (_MODIFIED[4:-1], before, raw)
+        )
+        unit = self.member.engine.unit(known.name, collection if self.is_unsharded else None)
+        try:
+            unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
+            unit.commit_statement(known.lsid, known.txn_number, result)
+        except BaseException:
+            unit.abort()
+            raise
+        return before, raw
+
+
+class FindAndModify(UpdateOne):
+    """`findAndModify` of such a document."""
+
+    is_statement = False
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Change it, and return it."""
+        fields = _fields(known)
+        wants_new = fields.get("new", False)
+        if type(wants_new) is not bool or fields.get("upsert", False) is not False:
+            return None
+        images = self.modify(collection, known, fields.get("query"), fields.get("update"))
+        return images and b"%b\x03value\0%b" % (_FOUND, images[wants_new])
+
+
+_LANES: Final[dict[str, type[ExpressLane]]] = {
+    "find": Find, "findAndModify": FindAndModify, "insert": Insert, "update": UpdateOne,
+}
+
+
+def open_lane(member: Member, known: Precedent, routed: Routed | None) -> Lane | None:
+    """Return the lane of a precedent; there is none to the server's own databases."""
+    if known.db in ("admin", "config", "local"):
+        return None
+    return _LANES[known.name](member, known, routed).answer
