@@ -12,10 +12,15 @@ The phases of its coordinator (`psdb_shardsvr.sharding.coordinator` says what ho
 The participants are noted before the first of them prepares, and the decision is committed before
 anybody hears of it. When the document goes, this shard's session record has the outcome, for those
 who ask again.
+
+This shard's own part needs no wait in between: its `prepare` follows the participants in the same
+log, and its `commit` the decision, so neither is committed without the other, and one sync does.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
+from psdb_wire.channel import LocalChannel
 import asyncio
 from collections.abc import Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -34,6 +39,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 COLLECTION: Final = "transaction_coordinators"
+_PREPARE: Final[Document] = {"_shardsvrPrepareTransaction": 1}
 _PAUSE_SECONDS: Final = 0.1
 
 
@@ -43,6 +49,9 @@ class TwoPhaseCommit(Coordinator):
     Its document has `_id` (`lsid`, `txnNumber`), `participants` (`shard` and `host` of each) and,
     once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
     """
+
+    _own_vote: Timestamp | None = None
+    _is_decided_here = False
 
     @property
     def ns(self) -> str:
@@ -61,23 +70,41 @@ class TwoPhaseCommit(Coordinator):
         finally:
             self.member.transactions.committing.pop(_key(self.document), None)
 
+    async def note_participants(self) -> bool:
+        """Write the document, and this shard's `prepare` behind it."""
+        await self._ready()
+        self.begin_with()
+        if self._left(but_this=True) != self._participants:
+            with suppress(MongoError):  # the phase asks again, and decides
+                self._own_vote = (await self._ask(None, _PREPARE))["prepareTimestamp"]
+        await self.settled()
+        return True
+
+    def _left(self, *, but_this: bool) -> list[Document]:
+        own = self.member.shard_name if but_this else None
+        return [row for row in self._participants if row["shard"] != own]
+
     async def prepare(self) -> None:
         """Have everybody vote."""
         seconds = self.member.parameters["transactionLifetimeLimitSeconds"]
+        votes = [] if self._own_vote is None else [self._own_vote]
         try:
             async with asyncio.timeout(seconds):
-                votes = await _together(map(self._vote, self._participants))
+                votes += await _together(map(self._vote, self._left(but_this=bool(votes))))
         except TimeoutError:
             self._abort(MongoError(Code.EXCEEDED_TIME_LIMIT, "a participant did not vote in time"))
         except MongoError as error:
             self._abort(error)
         else:
-            self.end_phase(decision={"commitTimestamp": max(votes)})
+            decision = {"commitTimestamp": max(votes)}
+            self.end_phase(decision=decision)
+            await self._ask(None, {"_shardsvrDecideTransaction": 1, **decision})
+            self._is_decided_here = True
 
     async def _vote(self, participant: Document) -> Timestamp:
         while True:
             try:
-                reply = await self._ask(participant, {"_shardsvrPrepareTransaction": 1})
+                reply = await self._ask(participant, _PREPARE)
             except MongoError as error:
                 if error.code not in RETRYABLE_CODES:
                     raise error.with_context(f"from shard {participant['shard']}") from error
@@ -106,15 +133,20 @@ class TwoPhaseCommit(Coordinator):
             ))
         else:
             command["commitTimestamp"] = time
-        await _together(self._ask(row, command) for row in self._participants)
+        left = self._left(but_this=self._is_decided_here)
+        await _together(self._ask(row, command) for row in left)
         self.tell({})
 
-    async def _ask(self, participant: Document, command: Document) -> Document:
+    async def _ask(self, participant: Document | None, command: Document) -> Document:
+        """Run a command on a participant; without one, here."""
         identifier = self.document["_id"]
-        return await self.member.sharding.hand_over(participant["host"], {
+        command = {
             **command, "lsid": SessionId.read(identifier["lsid"]).document,
             "txnNumber": Int64(identifier["txnNumber"]), "autocommit": False,
-        })
+        }
+        if participant is None:
+            return await LocalChannel(self.member.handle, lambda: 0).command("admin", command)
+        return await self.member.sharding.hand_over(participant["host"], command)
 
 
 TWO_PHASE_COMMIT = Kind(
@@ -123,7 +155,7 @@ TWO_PHASE_COMMIT = Kind(
         Phase("prepare", TwoPhaseCommit.prepare, undo=TwoPhaseCommit.give_up, attempts=1),
         Phase("decide", TwoPhaseCommit.decide),
     ),
-    make=TwoPhaseCommit,
+    begin=TwoPhaseCommit.note_participants, make=TwoPhaseCommit,
 )
 
 
@@ -154,9 +186,11 @@ def take_up(member: Member) -> None:
     }
 
 
-
 async def _together(works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Do all at once; the first error ends the others."""
+    works = list(works)
+    if len(works) == 1:
+        return [await works[0]]
     tasks = [asyncio.get_running_loop().create_task(work) for work in works]
     try:
         return await asyncio.gather(*tasks)

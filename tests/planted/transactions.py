@@ -111,11 +111,11 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_seeds("a commit's time may lie before a vote's", TWO_PHASES, "max(votes)", "min(votes)"),
     _by_seeds(
-        "a decision is told before it is committed", "psdb_shardsvr.sharding.coordinator",
-        "                self.end_phase()\n            await self.settled()\n",
-        "                self.end_phase()\n"
-        '            if self.kind.name != "commitTransaction":\n'
-        "                await self.settled()\n",
+        "a decision is told before it is committed", TWO_PHASES,
+        "            self.end_phase(decision=decision)\n",
+        '            self.document = {**self.document, "decision": decision}\n'
+        "            await self.decide()\n"
+        "            self.end_phase(decision=decision)\n",
     ),
     _by_seeds(
         "the outcome is not kept in the session's record", PREPARED,
