@@ -136,7 +136,6 @@ class _Forker:
         self._main = main
         self._lifeline = lifeline
         self._names: dict[int, str] = {}
-        self._has_forked = False
         self._wake, self._woken = os.pipe()
         os.set_blocking(self._woken, False)
 
@@ -192,9 +191,6 @@ class _Forker:
 
     def _fork(self, order: dict[str, Any]) -> None:
         _load([order["arguments"][0]])
-        if self._has_forked:  # a single server starts sooner without it; several share it
-            importlib.import_module("BTrees.OOBTree")
-        self._has_forked = True
         pid = os.fork()
         if pid:
             self._names[pid] = order["name"]

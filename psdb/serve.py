@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import importlib
 import os
 import signal
 import sys
 from collections.abc import Coroutine
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -40,7 +38,6 @@ EXIT_FAILED: Final = 1
 EXIT_BAD_OPTIONS: Final = 2
 _CACHE_BYTES_MIN: Final = 256 * 2**20
 _MEMORY_SECONDS: Final = 2.0
-_STARTED_SECONDS: Final = 0.5
 _COLLECT_TURNS: Final = 10
 _HOLDS: Final = {"up": "one process"}
 """What the folder of a command holds; that of others is one server's."""
@@ -170,9 +167,6 @@ async def _tend_memory(world: World) -> None:
 
     The collector comes by itself when there are many new objects; a few may keep large messages.
     """
-    await asyncio.sleep(_STARTED_SECONDS)
-    with suppress(OSError):  # soon: where descriptors are scarce a write could not load it
-        importlib.import_module("BTrees.OOBTree")
     while True:
         for _ in range(_COLLECT_TURNS):
             await asyncio.sleep(_MEMORY_SECONDS)

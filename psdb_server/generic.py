@@ -19,6 +19,7 @@ from psdb_server.fields import CHECKS, is_number, type_name
 from psdb_server.stable_api import check_fields
 from psdb_server.transactions import check_statement
 from psdb_server.write_concerns import check_provenance, parse_write_concern
+from psdb_world.hybrid_clock import number_of
 
 GENERIC_FIELDS: Final = frozenset(
     {
@@ -69,6 +70,7 @@ class Generic:
 
     Attributes:
         between_servers: A field is there that only servers send to each other.
+        cluster_time: What `$clusterTime` says, as a number.
         moment: The time that a router gives the command.
         names_api: Some of `apiVersion`, `apiStrict`, `apiDeprecationErrors` are there.
         relies_on_versions: A router's versions are there: they make `routed`.
@@ -79,7 +81,7 @@ class Generic:
     api_strict = False
     autocommit: bool | None = None
     between_servers = ""
-    cluster_time: Timestamp | None = None
+    cluster_time = 0
     lsid: SessionId | None = None
     max_time_ms = 0
     moment: tuple[DatetimeMS, Timestamp] | None = None
@@ -253,14 +255,14 @@ def _max_time_ms(generic: Generic, value: Any, command: Command) -> None:
 def _cluster_time(generic: Generic, value: Any, _command: Command) -> None:
     time = value.get("clusterTime") if type(value) is dict else None
     if type(time) is Timestamp:
-        generic.cluster_time = time
+        generic.cluster_time = number_of(time)
         return
     gossip = CHECKS["object"](value, "$clusterTime")
     if "clusterTime" not in gossip:
         raise MongoError(
             40414, "BSON field '$clusterTime.clusterTime' is missing but a required field"
         )
-    generic.cluster_time = CHECKS["timestamp"](gossip["clusterTime"], "$clusterTime.clusterTime")
+    CHECKS["timestamp"](time, "$clusterTime.clusterTime")  # refuses it
 
 
 def _read_preference(generic: Generic, value: Any, _command: Command) -> None:

@@ -42,6 +42,8 @@ def taken(value: Any, path: str) -> int:
     """Make a whole number of 64 bits of any number; 14 for anything else."""
     if type(value) is int:
         return value
+    if type(value) is Int64:
+        return int(value)
     if not is_number(value):
         raise _not_a_number(value, path)
     return clamp_to_long(value)

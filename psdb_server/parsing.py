@@ -117,11 +117,11 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
             sequences = _take_sequences(command, body, message)
         parsed = _checked(command, name, db, body, message.generic, sequences)
     time = parsed[5].cluster_time
-    if time is not None and (
-        time <= node.clock.now or connection.kind is Peer.SERVER or message.internal
+    if time > node.clock.number and (
+        connection.kind is Peer.SERVER or message.internal
         or node.proofs.holds(body["$clusterTime"])
     ):
-        node.clock.observe(time)
+        node.clock.observe_number(time)
     if type(body) is KnownBody:
         body.parsed[node.role] = parsed
     return _begin(node, connection, message, body, parsed)

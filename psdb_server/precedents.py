@@ -33,6 +33,7 @@ _GENERIC: Final = frozenset({
     "shardVersion", "txnNumber", "writeConcern",
 })
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
+    "commitTransaction": ((), ("autocommit", "recoveryToken")),
     "find": (("filter",), ("batchSize", "limit", "singleBatch")),
     "findAndModify": (("new", "query", "update", "upsert"), ()),
     "insert": (("documents",), ("ordered",)),

@@ -109,6 +109,8 @@ class Router(Node):
         """Return the lane of the shard of this process that a precedent's requests are for."""
         if known.name == "ping":
             return super().lane(known, routed)
+        if known.name == "commitTransaction":
+            return self.transactions.commit_at_once
         target = self.routing.known(known.db, known.target)
         if type(target) is not Target or type(target.channel) is not LocalShard:
             return None

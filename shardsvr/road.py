@@ -157,6 +157,10 @@ class MemberSteps:
         concern = request.generic.read_concern
         if not concern or not ("afterClusterTime" in concern or "atClusterTime" in concern):
             return None
+        after = concern.get("afterClusterTime")
+        if after is not None and request.generic.autocommit is not None:
+            if 0 < number_of(after) <= self._member.engine.versions.committed_at:
+                return None
         return self._wait_for_time(request)
 
     async def _wait_for_time(self, request: Request) -> None:

@@ -1,4 +1,4 @@
-"""An index: ordered entries of key bytes and record number, in a B+ tree in C.
+"""An index: ordered entries of key bytes and record number, in a sorted list of blocks.
 
 An entry is the key's bytes followed by the record number in eight bytes, big-endian. Keys are
 prefix-free, so entries sort by key and then by record number, and a compound key's leading
@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from operator import eq
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
+from sortedcontainers import SortedList
 
 from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
@@ -19,7 +21,6 @@ from psdb_base.values import MISSING, Document
 from psdb_query.describe import text_of
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
 from psdb_store.latch import Latch
-from psdb_store.trees import sorted_set
 
 _RID_BYTES: Final = 8
 _ENTRY_OVERHEAD_BYTES: Final = 57
@@ -33,12 +34,6 @@ def after_prefix(prefix: bytes) -> bytes | None:
     if not stripped:
         return None
     return stripped[:-1] + bytes((stripped[-1] + 1,))
-
-
-def _below(entry: bytes) -> bytes:
-    """Return bytes that are below `entry` and above every lower entry."""
-    last = entry[-1]
-    return entry[:-1] + bytes((last - 1, 255)) if last else entry[:-1]
 
 
 def _rests_on(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:
@@ -204,15 +199,13 @@ class Index:
         if after is not None:
             start = max(start, after[0] + after[1].to_bytes(_RID_BYTES, "big") + b"\0")
         # Entries end in eight bytes below 80…, so `end` itself, a bare prefix, is never an entry.
-        found = islice(tree.keys(start, end), limit)
+        found = islice(tree.irange(start, end), limit)
         return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
 
     def count(self, low: bytes, high: bytes) -> int:
-        """Return how many entries lie at or above `low` and below `high`, both prefixes of keys.
-
-        The tree counts by its leaves: a million entries take about a millisecond.
-        """
-        return len(self._ordered().keys(low, high, False, True))
+        """Count the entries at or above `low` and below `high`, both prefixes of keys."""
+        tree = self._ordered()
+        return max(0, int(tree.bisect_left(high) - tree.bisect_left(low)))
 
     def _scan_back(
         self,
@@ -223,20 +216,10 @@ class Index:
         limit: int,
     ) -> list[tuple[bytes, int]]:
         if after is not None:
-            resumed = _below(after[0] + after[1].to_bytes(_RID_BYTES, "big"))
+            resumed = after[0] + after[1].to_bytes(_RID_BYTES, "big")
             end = resumed if end is None else min(end, resumed)
-        found: list[tuple[bytes, int]] = []
-        if not tree:
-            return found
-        greatest = tree.maxKey
-        try:
-            entry: bytes = greatest() if end is None else greatest(end)
-            while entry >= start and len(found) < limit:
-                found.append((entry[:-8], int.from_bytes(entry[-8:], "big")))
-                entry = greatest(_below(entry))
-        except ValueError:
-            pass  # nothing lower
-        return found
+        found = islice(tree.irange(start, end, (True, False), reverse=True), limit)
+        return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
 
     def expired(self, now_ms: int, limit: int, seconds: float | None = None) -> list[int]:
         """Return records whose date is older than a TTL index lets them grow, oldest first.
@@ -265,7 +248,7 @@ class Index:
         tree = self._ordered()
         own = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
-            for entry in tree.keys(key, key + b"\xff"):
+            for entry in tree.irange(key, key + b"\xff"):
                 if entry[-8:] != own:
                     return key
         return None
@@ -282,7 +265,8 @@ class Index:
         tail = rid.to_bytes(_RID_BYTES, "big")
         tree = self._ordered()
         for key in keys:
-            if tree.add(key + tail):
+            if (entry := key + tail) not in tree:
+                tree.add(entry)
                 self._count += 1
                 self._bytes += len(key) + _RID_BYTES
 
@@ -292,7 +276,7 @@ class Index:
         for key in keys:
             try:
                 self._ordered().remove(key + tail)
-            except KeyError:
+            except ValueError:
                 continue
             self._count -= 1
             self._bytes -= len(key) + _RID_BYTES
@@ -300,7 +284,9 @@ class Index:
     def fill(self, entries: list[bytes]) -> None:
         """Replace all entries at once (key and rid joined, in any order)."""
         entries.sort()
-        self._tree = sorted_set(entries) if entries else None
+        if any(map(eq, entries, islice(entries, 1, None))):
+            entries = list(dict.fromkeys(entries))
+        self._tree = SortedList(entries) if entries else None
         self._count = len(self._tree or ())
         self._bytes = sum(map(len, entries))
 
@@ -314,7 +300,7 @@ class Index:
 
     def _ordered(self) -> Any:
         if self._tree is None:
-            self._tree = sorted_set()
+            self._tree = SortedList()
         return self._tree
 
 
@@ -422,5 +408,3 @@ def _first_value(doc: Any, path: str) -> Any:
             value = next((one for one in value if type(one) is dict and part in one), MISSING)
         value = value.get(part, MISSING) if type(value) is dict else MISSING
     return value
-
-

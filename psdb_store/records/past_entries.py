@@ -7,16 +7,19 @@ when a view first reads through an index, so writers and readers of the present 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
+
+from sortedcontainers import SortedDict, SortedList
 
 from psdb_base.errors import MongoError
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.trees import sorted_map, sorted_set
 
 if TYPE_CHECKING:
     from psdb_store.records.versions import TailEntry, Versions
+
+_NONE: Final = SortedList()
 
 
 class Past:
@@ -36,12 +39,14 @@ class Past:
         tree, uncommitted = self._committed(c, index), self._uncommitted(c, index)
         if not uncommitted:
             return tree
-        return sorted_set([*tree, *uncommitted])
+        return SortedList({*tree, *uncommitted})
 
     def _committed(self, c: Collection, index: Index) -> Any:
         if not self._versions.superseded:
-            return sorted_map()
-        _, _, tree, upto = self._kept.setdefault(id(index), (index, c, sorted_map(), [-1]))
+            return _NONE
+        if id(index) not in self._kept:
+            self._kept[id(index)] = index, c, SortedDict(), [-1]
+        _, _, tree, upto = self._kept[id(index)]
         newest = upto[0]
         for log_index, _, _, where, new, old in reversed(self._versions.superseded):
             if log_index <= upto[0]:

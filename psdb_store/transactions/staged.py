@@ -11,6 +11,8 @@ import sys
 from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING, Any, Final
 
+from sortedcontainers import SortedSet
+
 from psdb_base.values import Document
 from psdb_store.indexes.arrays import refusal
 from psdb_store.indexes.index import Index, duplicate_key_error
@@ -19,7 +21,6 @@ from psdb_store.records.record import Record
 from psdb_store.records.view import entry_of, up_to
 from psdb_store.transactions.claims import Claims, write_conflict
 from psdb_store.transactions.snapshot import Snapshot
-from psdb_store.trees import sorted_set
 
 if TYPE_CHECKING:
     from psdb_store.transactions.transaction import Transaction
@@ -134,7 +135,7 @@ class Staged(Snapshot):
         """Return the entries of what is staged in an index."""
         tree = self._by_index.get(index.name)
         if tree is None:
-            tree = self._by_index[index.name] = sorted_set()
+            tree = self._by_index[index.name] = SortedSet()
             for record in self.records.values():
                 if record is not None:
                     _enter(tree, index, record)

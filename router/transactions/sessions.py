@@ -20,7 +20,9 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_router.catalogue.routing_table import STALE_CODES
 from psdb_router.servers.requests import is_error
+from psdb_router.servers.shards import LocalShard
 from psdb_server.command import RawReply
+from psdb_server.precedents import Answer, Precedent
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
 
 if TYPE_CHECKING:
@@ -245,6 +247,20 @@ class RoutedTransactions:
                 f"in session {known.lsid.id.hex()}",
             )
         return known if known is not None and known.number == generic.txn_number else None
+
+    def commit_at_once(self, known: Precedent, connection: Connection) -> Answer:
+        """Offer a commit to the express lane of its only shard, if that is in this process."""
+        transaction = None if known.lsid is None else self._latest.get(known.lsid)
+        if (
+            transaction is None or transaction.number != known.txn_number
+            or transaction.refused is not None or len(transaction.parts) != 1
+        ):
+            return None
+        (channel,) = transaction.parts
+        shard = channel.node if type(channel) is LocalShard else None
+        lane = None if shard is None else shard.lane(known, None)
+        transaction.ended = True
+        return None if lane is None else lane(known, connection)
 
     async def abort(self, transaction: RoutedTransaction) -> None:
         """End a transaction on its shards, which would else end it when its time is over."""

@@ -16,6 +16,7 @@ from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, compile_update
 from psdb_server.precedents import Lane, Precedent
 from psdb_server.replies import close_body, document_elements
+from psdb_shardsvr.express.commit import Commit
 from psdb_shardsvr.express.lane import ExpressLane
 from psdb_shardsvr.writes import documents
 from psdb_store.records.collection import Collection
@@ -172,12 +173,13 @@ class FindAndModify(UpdateOne):
 
 
 _LANES: Final[dict[str, type[ExpressLane]]] = {
-    "find": Find, "findAndModify": FindAndModify, "insert": Insert, "update": UpdateOne,
+    "commitTransaction": Commit, "find": Find, "findAndModify": FindAndModify, "insert": Insert,
+    "update": UpdateOne,
 }
 
 
 def open_lane(member: Member, known: Precedent, routed: Routed | None) -> Lane | None:
     """Return the lane of a precedent; there is none to the server's own databases."""
-    if known.db in ("admin", "config", "local"):
+    if known.db in ("admin", "config", "local") and known.name != "commitTransaction":
         return None
     return _LANES[known.name](member, known, routed).answer

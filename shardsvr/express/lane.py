@@ -64,7 +64,7 @@ class ExpressLane:
 
     """
 
-    counted: ClassVar[str]
+    counted: ClassVar[str] = ""
     writes: ClassVar[bool] = True
     looks_up: ClassVar[bool] = True
     is_statement: ClassVar[bool] = False
@@ -147,9 +147,11 @@ class ExpressLane:
             return False
         if lsid is not None and number is not None:
             last = engine.sessions.get(lsid)
+            ran = member.transactions.latest.get(lsid)
             if (
                 (last is not None and last.txn_number >= number) or member.era.end is None
-                or lsid in member.steps.turns or lsid in member.transactions.latest
+                or (ran is not None and (ran.number >= number or ran.is_open))
+                or lsid in member.steps.turns
             ):
                 return False
         return True
@@ -170,7 +172,8 @@ class ExpressLane:
             if known.lsid is not None:
                 node.sessions.last_use[known.lsid] = started
         counters = member.operations.counters
-        counters.documents[self.counted] += 1
+        if self.counted:
+            counters.documents[self.counted] += 1
         if self.looks_up:
             counters.keys += 1
             counters.docs += 1
@@ -196,9 +199,7 @@ class ExpressLane:
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:
-            member.operations.counters.failed[known.name] += 1
-            message = Message(b"", known.request_id, 0, OP_MSG, 0, b"")
-            reply = member.error_message(labelled(error, known.body), message)
+            reply = self._failure(known, error)
         else:
             reply = success(known.request_id, elements, member.reply_times())
         finally:
@@ -206,3 +207,8 @@ class ExpressLane:
         collection = member.engine.collection(known.db, known.target)
         self._count(known, connection, collection, op.started, reply or b"")
         return reply
+
+    def _failure(self, known: Precedent, error: MongoError) -> bytes | None:
+        self.member.operations.counters.failed[known.name] += 1
+        message = Message(b"", known.request_id, 0, OP_MSG, 0, b"")
+        return self.member.error_message(labelled(error, known.body), message)

@@ -3,7 +3,7 @@
 A race ends with the first batch, which says little of what follows: an index in the order of the
 sort gives its first rows soon and then goes through everything, while one that finds the few that
 match has all of them to sort before it gives one. Where all rows are wanted, the entries within
-each plan's ranges tell; a B+ tree counts them by its leaves, about a million in a millisecond.
+each plan's ranges tell; an index counts them by the sizes of its blocks.
 """
 
 from __future__ import annotations

@@ -19,10 +19,9 @@ log, and its `commit` the decision, so neither is committed without the other, a
 
 from __future__ import annotations
 
-from contextlib import suppress
-from psdb_wire.channel import LocalChannel
 import asyncio
 from collections.abc import Coroutine, Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from bson.int64 import Int64
@@ -33,6 +32,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.labels import RETRYABLE_CODES
 from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
+from psdb_wire.channel import LocalChannel
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member

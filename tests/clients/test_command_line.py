@@ -197,8 +197,3 @@ def test_counting_decodes_nothing(server: Server) -> None:
         assert client.counting.c.count_documents({}) == 500
         assert client.counting.c.count_documents({}, skip=10, limit=20) == 20
         assert client.counting.c.count_documents({"v": 1}) == 167
-
-
-def test_a_start_does_not_wait_for_the_library_of_trees():
-    code = "import sys, psdb.serve, psdb.cluster; sys.exit('BTrees' in sys.modules)"
-    subprocess.run([sys.executable, "-c", code], check=True)

@@ -108,6 +108,35 @@ def test_what_the_road_asks_holds_at_once(client):
         writing.result()
 
 
+def test_commits(client):
+    things, before = client.commits.c, express_count(client)
+    with client.start_session() as session:
+        for n in range(20):
+            with session.start_transaction():
+                things.insert_one({"_id": n}, session=session)
+        session.commit_transaction()  # once more
+        assert express_count(client) > before + 5
+        session.start_transaction()
+        things.insert_one({"_id": "lost"}, session=session)
+        client.admin.command("killSessions", [session.session_id])
+        assert code_of(session.commit_transaction) == 251
+    assert things.distinct("_id") == list(range(20))
+
+
+def test_lanes_keep_the_books_of_the_road(client):
+    def counted():
+        status = client.admin.command("serverStatus")["opcounters"]
+        return [status[name] for name in ("insert", "query", "update")]
+
+    things, before, taken = client.books.c, counted(), express_count(client)
+    for key in [*range(-10, 10), *(bson.ObjectId() for _ in range(20))]:
+        things.insert_one({"_id": key, "n": 2**31 - 1})
+        things.update_one({"_id": key}, {"$inc": {"n": 1}})
+        assert things.find_one({"_id": key}) == {"_id": key, "n": 2**31}
+    assert [now - then for now, then in zip(counted(), before, strict=True)] == [40] * 3
+    assert express_count(client) > taken + 60
+
+
 @pytest.mark.parametrize("indexed", [False, True])
 @pytest.mark.parametrize("value", [*VALUES, Timestamp(0, 0)], ids=repr)
 def test_a_batch_with_one_odd_document(client, value, indexed):

@@ -33,7 +33,7 @@ OFTEN = (
     "durable.replace_file fdatasync manifest.json.tmp",
     "durable.replace_file fdatasync member.json.tmp",
     "durable.replace_file fsync_dir /1",
-    "journal.work fdatasync journal",
+    "journal._append_synced fdatasync journal",
     "journal.work fsync_dir journal/2",
     "recovery.refresh fdatasync journal",
     "recovery.secure fsync_dir journal/2",
