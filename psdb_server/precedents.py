@@ -14,9 +14,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from psdb_base import bson_codec
+from psdb_base.errors import MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.generic import Generic
@@ -24,6 +26,7 @@ from psdb_server.replies import OK_ELEMENT
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 from psdb_wire.states import Peer
+from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
     from psdb_server.node import Node
@@ -33,10 +36,12 @@ _GENERIC: Final = frozenset({
     "shardVersion", "txnNumber", "writeConcern",
 })
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
+    "_shardsvrDecideTransaction": (("commitTimestamp",), ("autocommit",)),
+    "_shardsvrPrepareTransaction": ((), ("autocommit",)),
     "commitTransaction": ((), ("autocommit", "recoveryToken")),
     "find": (("filter",), ("batchSize", "limit", "singleBatch")),
     "findAndModify": (("new", "query", "update", "upsert"), ()),
-    "insert": (("documents",), ("ordered",)),
+    "insert": (("documents",), ("autocommit", "ordered", "readConcern", "startTransaction")),
     "ping": ((), ()),
     "update": (("updates",), ("ordered",)),
 }
@@ -48,6 +53,7 @@ _HOLES: Final = {
         ("proof", b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0", "20s"),
     ),
     "lsid": (("session", b"\x05id\0\x10\0\0\0\x04", "16s"),),
+    "readConcern": (("after", b"\x11afterClusterTime\0", "Q"),),
 }
 """Within these fields, one after the other: a hole's name, the bytes before it, its format."""
 _OPENING: Final = struct.Struct("<4xi4x9si")
@@ -76,14 +82,38 @@ class Precedent:
         varying: The names of those in its bytes, in order.
         elements, statement, lsid, txn_number, request_id: Of the latest request: those fields, and
             the one document of its sequence, both unchecked.
+        after: Its `afterClusterTime`, as a number.
         lane: What answers; None until the node has been asked for one, and when it has closed.
 
     """
 
     __slots__ = (
-        "_constants", "_number", "_sequence", "_session", "_tail", "_tail_bytes", "_time",
-        "account", "body", "db", "elements", "generic", "head", "lane", "lsid", "name", "node",
-        "ns", "request_id", "statement", "target", "txn_number", "varying",
+        "_after",
+        "_constants",
+        "_is_of_server",
+        "_number",
+        "_sequence",
+        "_session",
+        "_tail",
+        "_tail_bytes",
+        "_time",
+        "account",
+        "after",
+        "body",
+        "db",
+        "elements",
+        "generic",
+        "head",
+        "lane",
+        "lsid",
+        "name",
+        "node",
+        "ns",
+        "request_id",
+        "statement",
+        "target",
+        "txn_number",
+        "varying",
     )
 
     def __init__(
@@ -98,7 +128,7 @@ class Precedent:
         self.lsid, self.txn_number = self.generic.lsid, self.generic.txn_number
         raw, varying = message.body, _FIELDS[self.name][0]
         first, *rest = bson_codec.iterate(raw)
-        while rest and rest[0][0] in _FIELDS[self.name][1]:
+        while rest and rest[0][0] in _FIELDS[self.name][1] and rest[0][0] not in _HOLES:
             first = rest.pop(0)
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
@@ -112,6 +142,8 @@ class Precedent:
         self._cut_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
         self.elements = self.statement = b""
         self.request_id = 0
+        self.after: int | None = None
+        self._is_of_server = connection.kind is Peer.SERVER
         self.lane: Lane | None = None
 
     def _cut_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
@@ -125,6 +157,8 @@ class Precedent:
             start += 4
             for hole, before, form in _HOLES.get(name, ()):
                 if not raw.startswith(before, start):
+                    if hole == "proof":  # servers bring none
+                        break
                     raise ValueError
                 holes.append((hole, start + len(before), form))
                 start += len(before) + struct.calcsize(form)
@@ -142,14 +176,14 @@ class Precedent:
         self._tail = struct.Struct(layout)
         self._constants = self._tail.unpack(tail)[::2]
         places = {hole: 2 * number + 1 for number, (hole, _, _) in enumerate(holes)}
-        self._session, self._number, self._time = (
-            places.get(hole, 0) for hole in ("session", "number", "time")
+        self._session, self._number, self._time, self._after = (
+            places.get(hole, 0) for hole in ("session", "number", "time", "after")
         )
 
     def takes(self, raw: bytes) -> bool:
         """Read the values of a whole message that has `head`; False when it is another kind.
 
-        So is one that tells a later cluster time than the node's: that has to be proved.
+        So is a client's that tells a later cluster time than the node's: that has to be proved.
         """
         self.request_id, kind, size = _OPENING.unpack_from(raw)
         start, end = _FIELDS_AT + len(self.head), BODY_AT + size - self._tail_bytes
@@ -160,7 +194,10 @@ class Precedent:
         if parts[::2] != self._constants:
             return False
         if self._time and parts[self._time] > self.node.clock.number:
-            return False
+            if not self._believes(parts[self._time]):
+                return False
+        if self._after:
+            self.after = parts[self._after]
         if self._sequence:
             if parts[-1] != left + 4 or parts[-3] != left + 8 + len(self._sequence):
                 return False
@@ -175,6 +212,18 @@ class Precedent:
             self.txn_number = number = parts[self._number]
             return bool(number >= 0)
         return True
+
+    @property
+    def read_concern(self) -> Document:
+        """That of the latest request."""
+        return {} if self.after is None else {"afterClusterTime": time_of(self.after)}
+
+    def _believes(self, time: int) -> bool:
+        """Take over a later cluster time, where a server of the cluster tells it."""
+        if self._is_of_server:
+            with suppress(MongoError):
+                self.node.clock.observe_number(time)
+        return time <= self.node.clock.number
 
 
 def follow(connection: Connection, raw: bytes) -> Answer:
@@ -221,6 +270,7 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
         or body.get("writeConcern", {}) not in _CONCERNS or body.get("batchSize", 1) != 1
         or (node.asks_users and connection.account is None and connection.kind is not Peer.SERVER)
         or any(len(documents) != 1 for _, documents in message.sequences)
+        or not message.generic.read_concern.keys() <= {"afterClusterTime"}
         or not _has_succeeded(reply[BODY_AT:])
     ):
         return reply

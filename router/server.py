@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from bson.binary import Binary
@@ -28,6 +29,7 @@ from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.reads.cursor_owners import CursorOwners
 from psdb_router.servers.shards import LocalShard, Shard
+from psdb_router.transactions import express
 from psdb_router.transactions.road import as_part, is_statement
 from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_server.command import Command, Request
@@ -110,12 +112,15 @@ class Router(Node):
         if known.name == "ping":
             return super().lane(known, routed)
         if known.name == "commitTransaction":
-            return self.transactions.commit_at_once
+            return partial(express.commit, self)
         target = self.routing.known(known.db, known.target)
         if type(target) is not Target or type(target.channel) is not LocalShard:
             return None
         shard = target.channel.node
-        return None if shard is None else shard.lane(known, target.routed)
+        lane = None if shard is None else shard.lane(known, target.routed)
+        if lane is None or known.generic.autocommit is None:
+            return lane
+        return partial(express.write, self, target, lane)
 
     @property
     def watches_requests(self) -> bool:

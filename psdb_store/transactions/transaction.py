@@ -239,6 +239,11 @@ class Transaction:
             self.end()
 
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
+        """Prepare it; one that has made collections waits for other changes of the catalogue."""
+        async with self._engine.catalogue_lock if self.made else nullcontext():
+            return self.prepare_now(by, lsid, txn_number)
+
+    def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
         """Put what is staged into the log, for another server to decide what becomes of it.
 
         Whatever comes of it, this object has ended.
@@ -256,16 +261,14 @@ class Transaction:
                 "a member of a shard's replica set is of an older version, which knows no "
                 "transactions over several shards",
             )
-        async with engine.catalogue_lock if self.made else nullcontext():
-            self.check()
-            try:
-                self._check_names()
-                effects = self._effects(by)
-                session = SessionPart(lsid, txn_number, [])
-                self.prepared = engine.writer.append_prepare(session, effects, by)
-                return self.prepared
-            finally:
-                self.end()
+        try:
+            self._check_names()
+            effects = self._effects(by)
+            session = SessionPart(lsid, txn_number, [])
+            self.prepared = engine.writer.append_prepare(session, effects, by)
+            return self.prepared
+        finally:
+            self.end()
 
     def _check_names(self) -> None:
         """Raise 112 where somebody has made a collection of the same name meanwhile."""

@@ -20,9 +20,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_router.catalogue.routing_table import STALE_CODES
 from psdb_router.servers.requests import is_error
-from psdb_router.servers.shards import LocalShard
 from psdb_server.command import RawReply
-from psdb_server.precedents import Answer, Precedent
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
 
 if TYPE_CHECKING:
@@ -204,7 +202,7 @@ class RoutedTransactions:
 
     def __init__(self, router: Router) -> None:
         self._router = router
-        self._latest: dict[SessionId, RoutedTransaction] = {}
+        self.latest: dict[SessionId, RoutedTransaction] = {}
         self._aborting: list[asyncio.Task[bool]] = []
 
     async def enter(self, request: Request) -> RoutedTransaction:
@@ -223,8 +221,8 @@ class RoutedTransactions:
                     f"txnNumber {known.number} for session {known.lsid.id.hex()} already started",
                 )
             begun = _begun_by(request, self._router)
-            earlier = self._latest.get(begun.lsid)
-            self._latest[begun.lsid] = begun
+            earlier = self.latest.get(begun.lsid)
+            self.latest[begun.lsid] = begun
             if earlier is not None:
                 await self.abort(earlier)
             return begun
@@ -239,7 +237,7 @@ class RoutedTransactions:
         generic = request.generic
         assert generic.lsid is not None, "checked with the generic arguments"
         assert generic.txn_number is not None, "checked with the generic arguments"
-        known = self._latest.get(generic.lsid)
+        known = self.latest.get(generic.lsid)
         if known is not None and generic.txn_number < known.number:
             raise MongoError(
                 Code.TRANSACTION_TOO_OLD,
@@ -247,20 +245,6 @@ class RoutedTransactions:
                 f"in session {known.lsid.id.hex()}",
             )
         return known if known is not None and known.number == generic.txn_number else None
-
-    def commit_at_once(self, known: Precedent, connection: Connection) -> Answer:
-        """Offer a commit to the express lane of its only shard, if that is in this process."""
-        transaction = None if known.lsid is None else self._latest.get(known.lsid)
-        if (
-            transaction is None or transaction.number != known.txn_number
-            or transaction.refused is not None or len(transaction.parts) != 1
-        ):
-            return None
-        (channel,) = transaction.parts
-        shard = channel.node if type(channel) is LocalShard else None
-        lane = None if shard is None else shard.lane(known, None)
-        transaction.ended = True
-        return None if lane is None else lane(known, connection)
 
     async def abort(self, transaction: RoutedTransaction) -> None:
         """End a transaction on its shards, which would else end it when its time is over."""
@@ -277,7 +261,7 @@ class RoutedTransactions:
 
     def forget(self, lsid: SessionId) -> None:
         """Forget a session that has ended; its shards are told as well."""
-        self._latest.pop(lsid, None)
+        self.latest.pop(lsid, None)
 
 
 def unknown(request: Request) -> MongoError:

@@ -92,7 +92,7 @@ async def prepare(request: Request) -> Reply:
         if transaction is None:
             raise committed(session_of(request)[1])
         work = transaction.work.prepare("commitTransaction", *session_of(request))
-        known = await member_of(request).catalogue(work)
+        known = await (member_of(request).catalogue(work) if transaction.work.made else work)
     return {"prepareTimestamp": time_of(known.at)}
 
 

@@ -10,14 +10,14 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 
 from psdb_base import bson_codec, order
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import UNSHARDED, Routed
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, compile_update
 from psdb_server.precedents import Lane, Precedent
 from psdb_server.replies import close_body, document_elements
-from psdb_shardsvr.express.commit import Commit
 from psdb_shardsvr.express.lane import ExpressLane
+from psdb_shardsvr.express.transactions import Commit, Decide, Prepare, StagedInsert
 from psdb_shardsvr.writes import documents
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -173,13 +173,19 @@ class FindAndModify(UpdateOne):
 
 
 _LANES: Final[dict[str, type[ExpressLane]]] = {
-    "commitTransaction": Commit, "find": Find, "findAndModify": FindAndModify, "insert": Insert,
-    "update": UpdateOne,
+    "find": Find, "findAndModify": FindAndModify, "insert": Insert, "update": UpdateOne,
+}
+_IN_TRANSACTIONS: Final[dict[str, type[ExpressLane]]] = {
+    "_shardsvrDecideTransaction": Decide, "_shardsvrPrepareTransaction": Prepare,
+    "commitTransaction": Commit, "insert": StagedInsert,
 }
 
 
 def open_lane(member: Member, known: Precedent, routed: Routed | None) -> Lane | None:
-    """Return the lane of a precedent; there is none to the server's own databases."""
-    if known.db in ("admin", "config", "local") and known.name != "commitTransaction":
+    """Return the lane of a precedent; there is none to the server's own or sharded collections."""
+    if known.db in ("admin", "config", "local") and known.name in _LANES:
         return None
-    return _LANES[known.name](member, known, routed).answer
+    if routed is not None and routed.shard is not UNSHARDED:
+        return None
+    lane = (_LANES if known.generic.autocommit is None else _IN_TRANSACTIONS).get(known.name)
+    return None if lane is None else lane(member, known, routed).answer

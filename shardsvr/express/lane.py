@@ -97,6 +97,10 @@ class ExpressLane:
             era.begin(engine)
         if self._era != era.number and not self._admit(known):
             return None
+        if known.after is not None and not (
+            era.end and 0 < known.after <= engine.versions.committed_at
+        ):
+            return None
         if self.writes and not self._may_write(known):
             return None
         collection, started = engine.catalogue.by_name[known.db][known.target], self._now()
@@ -181,7 +185,7 @@ class ExpressLane:
             collection.usage.add(name, micros)
         if micros >= member.slow_ms * 1000 or member.log.wants(1):
             op = Operation(0, member.world.clock, connection, name, known.db)
-            op.ns, op.by_id, op.returned = known.ns, self.looks_up, None if self.writes else 1
+            op.ns, op.by_id, op.returned = known.ns, self.looks_up, 1 if name == "find" else None
             member.log_if_slow(op, micros, reply[BODY_AT:], None)
 
     async def _when_committed(

@@ -102,6 +102,7 @@ class Coordinator:
         self.kind = kind
         self.document = document if "op" in document else {"op": kind.name, **document}
         self.is_new = is_new
+        self._key = order.key(document["_id"])
         self.result: Document = {}
         self.answer: asyncio.Future[Document] = asyncio.get_running_loop().create_future()
         self.op: Operation = member.internal_operation(kind.title, self.ns.partition(".")[0])
@@ -118,7 +119,7 @@ class Coordinator:
     def stored(self) -> Document | None:
         """Return its document as it is now; None before the beginning and after the end."""
         collection = self.member.engine.collection("config", self.kind.collection)
-        record = None if collection is None else collection.by_id(order.key(self.document["_id"]))
+        record = None if collection is None else collection.by_id(self._key)
         return None if record is None else record.document()
 
     async def write(self, **fields: Any) -> None:

@@ -16,6 +16,7 @@ from bson.binary import UUID_SUBTYPE, Binary
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
+from psdb_base.values import Document
 from psdb_server.command import Request
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.metrics import TransactionMetrics
@@ -46,11 +47,14 @@ class SessionTransaction:
 
     """
 
-    def __init__(self, work: Transaction, request: Request, began: float) -> None:
-        self.lsid, self.number = session_of(request)
+    def __init__(
+        self, work: Transaction, session: tuple[SessionId, int], read_concern: Document,
+        began: float,
+    ) -> None:
+        self.lsid, self.number = session
         self.work = work
-        self.read_concern = request.generic.read_concern
-        self.connection: Connection | None = request.connection
+        self.read_concern = read_concern
+        self.connection: Connection | None = None
         self.began = began
         self.active_seconds = 0.0
         self.lifetime_seconds = 0
@@ -99,13 +103,15 @@ class Transactions:
         self._check_prepared(lsid, number)
         known = self._current(lsid, number)
         if request.generic.start_transaction:
-            if self._active(lsid) == number and not _may_repeat_start(request, known):
+            if self.active(lsid) == number and not _may_repeat_start(request, known):
                 raise MongoError(
                     Code.CONFLICTING_OPERATION_IN_PROGRESS,
                     "Only servers in a sharded cluster can start a new transaction at the active "
                     "transaction number",
                 )
-            return known if known is not None and known.is_open else self._begin(request)
+            if known is not None and known.is_open:
+                return known
+            return self.begin(lsid, number, request.generic.read_concern)
         if known is None:
             raise self._unknown(lsid, number)
         if known.is_committed:
@@ -134,17 +140,18 @@ class Transactions:
             raise aborted(number)
         return known
 
-    def _begin(self, request: Request) -> SessionTransaction:
-        lsid, _ = session_of(request)
+    def begin(self, lsid: SessionId, number: int, read_concern: Document) -> SessionTransaction:
+        """Begin a session's next transaction."""
         member = self._member
         earlier = self.latest.get(lsid)
         if earlier is not None:
             earlier.work.end()
         now = member.world.clock.monotonic()
-        time = request.generic.read_concern.get("atClusterTime")
+        time = read_concern.get("atClusterTime")
         if time is not None:
             member.history.note_read()
-        begun = SessionTransaction(member.engine.transactions.begin(time), request, now)
+        work = member.engine.transactions.begin(time)
+        begun = SessionTransaction(work, (lsid, number), read_concern, now)
         begun.work.on_end = lambda: self._ended(begun)
         begun.lifetime_seconds = member.parameters[LIFETIME]
         begun.timer = asyncio.get_running_loop().call_later(
@@ -154,6 +161,17 @@ class Transactions:
         self.metrics.started += 1
         return begun
 
+    def take_back(self, begun: SessionTransaction, earlier: SessionTransaction | None) -> None:
+        """Undo `begin`, for its command to be run once more."""
+        begun.work.on_end = lambda: None
+        begun.work.end()
+        assert begun.timer is not None
+        begun.timer.cancel()
+        self.metrics.started -= 1
+        del self.latest[begun.lsid]
+        if earlier is not None:
+            self.latest[begun.lsid] = earlier
+
     def _current(self, lsid: SessionId, number: int) -> SessionTransaction | None:
         """Return the session's transaction of a number; raise 225 for a number that it has left."""
         self.check_number(lsid, number)
@@ -162,7 +180,7 @@ class Transactions:
 
     def check_number(self, lsid: SessionId, number: int) -> None:
         """Raise 225 for a number that a session has left."""
-        active, known = self._active(lsid), self.latest.get(lsid)
+        active, known = self.active(lsid), self.latest.get(lsid)
         if number < active:
             is_write = known is None or known.number < active
             raise MongoError(
@@ -181,7 +199,7 @@ class Transactions:
                 "what becomes of it",
             )
 
-    def _active(self, lsid: SessionId) -> int:
+    def active(self, lsid: SessionId) -> int:
         """Return the highest number that a session has used here."""
         known, record = self.latest.get(lsid), self._member.engine.sessions.get(lsid)
         return max(
@@ -202,7 +220,7 @@ class Transactions:
             Code.NO_SUCH_TRANSACTION,
             f"Given transaction number {number} on session {shown(lsid)} using txnRetryCounter 0 "
             "does not match any in-progress transactions. The active transaction number is "
-            f"{self._active(lsid)}",
+            f"{self.active(lsid)}",
         )
 
     def enter_write(self, lsid: SessionId, number: int) -> None:

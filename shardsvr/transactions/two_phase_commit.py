@@ -32,7 +32,8 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.labels import RETRYABLE_CODES
 from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_wire.channel import LocalChannel
+from psdb_store.transactions.prepared import Prepared
+from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -50,7 +51,7 @@ class TwoPhaseCommit(Coordinator):
     once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
     """
 
-    _own_vote: Timestamp | None = None
+    _own: Prepared | None = None
     _is_decided_here = False
 
     @property
@@ -74,11 +75,21 @@ class TwoPhaseCommit(Coordinator):
         """Write the document, and this shard's `prepare` behind it."""
         await self._ready()
         self.begin_with()
-        if self._left(but_this=True) != self._participants:
+        (lsid, number), member = _key(self.document), self.member
+        part = member.transactions.latest.get(lsid)
+        if (
+            part is not None and part.number == number and not part.work.made and self._is_free()
+            and self._left(but_this=True) != self._participants
+        ):
             with suppress(MongoError):  # the phase asks again, and decides
-                self._own_vote = (await self._ask(None, _PREPARE))["prepareTimestamp"]
+                self._own = part.work.prepare_now("commitTransaction", lsid, number)
         await self.settled()
         return True
+
+    def _is_free(self) -> bool:
+        """Tell whether this shard's part has nothing to wait for; else it is asked as all are."""
+        member = self.member
+        return not member.fsync_lock.locks and _key(self.document)[0] not in member.steps.turns
 
     def _left(self, *, but_this: bool) -> list[Document]:
         own = self.member.shard_name if but_this else None
@@ -87,7 +98,7 @@ class TwoPhaseCommit(Coordinator):
     async def prepare(self) -> None:
         """Have everybody vote."""
         seconds = self.member.parameters["transactionLifetimeLimitSeconds"]
-        votes = [] if self._own_vote is None else [self._own_vote]
+        votes = [] if self._own is None else [time_of(self._own.at)]
         try:
             async with asyncio.timeout(seconds):
                 votes += await _together(map(self._vote, self._left(but_this=bool(votes))))
@@ -98,8 +109,11 @@ class TwoPhaseCommit(Coordinator):
         else:
             decision = {"commitTimestamp": max(votes)}
             self.end_phase(decision=decision)
-            await self._ask(None, {"_shardsvrDecideTransaction": 1, **decision})
-            self._is_decided_here = True
+            if self._own is not None and self._is_free():
+                self.member.engine.transactions.commit_prepared(
+                    self._own, decision["commitTimestamp"], "commitTransaction"
+                )
+                self._is_decided_here = True
 
     async def _vote(self, participant: Document) -> Timestamp:
         while True:
@@ -136,16 +150,15 @@ class TwoPhaseCommit(Coordinator):
         left = self._left(but_this=self._is_decided_here)
         await _together(self._ask(row, command) for row in left)
         self.tell({})
+        # The documents of all that end within a moment go with one sync.
+        await asyncio.sleep(-self.member.world.clock.monotonic() % _PAUSE_SECONDS)
 
-    async def _ask(self, participant: Document | None, command: Document) -> Document:
-        """Run a command on a participant; without one, here."""
+    async def _ask(self, participant: Document, command: Document) -> Document:
         identifier = self.document["_id"]
         command = {
             **command, "lsid": SessionId.read(identifier["lsid"]).document,
             "txnNumber": Int64(identifier["txnNumber"]), "autocommit": False,
         }
-        if participant is None:
-            return await LocalChannel(self.member.handle, lambda: 0).command("admin", command)
         return await self.member.sharding.hand_over(participant["host"], command)
 
 

@@ -115,7 +115,19 @@ def test_commits(client):
             with session.start_transaction():
                 things.insert_one({"_id": n}, session=session)
         session.commit_transaction()  # once more
-        assert express_count(client) > before + 5
+        assert express_count(client) > before + 15
+        session.start_transaction()
+        assert code_of(things.insert_one, {"_id": 1}, session=session) == 11000
+        assert code_of(session.commit_transaction) == 251
+        session.start_transaction()
+        for n in range(20, 40):
+            things.insert_one({"_id": n}, session=session)
+        assert things.count_documents({}, session=session) == 40
+        with client.start_session() as other, other.start_transaction():
+            assert code_of(things.insert_one, {"_id": 39}, session=other) == 112
+            other.abort_transaction()
+        assert code_of(things.insert_one, {"_id": 39}, session=session) == 11000
+        assert code_of(session.commit_transaction) == 251
         session.start_transaction()
         things.insert_one({"_id": "lost"}, session=session)
         client.admin.command("killSessions", [session.session_id])
