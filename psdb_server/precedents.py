@@ -60,6 +60,8 @@ _OPENING: Final = struct.Struct("<4xi4x9si")
 """A message's id; its opcode, flags and the kind of its first section; the size of that."""
 _FIELDS_AT: Final = _OPENING.size
 _BODY_FIRST: Final = struct.pack("<iIB", OP_MSG, 0, 0)
+_SIZE: Final = struct.Struct("<i")
+_FILTER_AT: Final = len(b"\x03filter\0")
 _LONG: Final = 0x12
 _MESSAGE_BYTES_MAX: Final = 16 * 1024
 _KEPT: Final = 16
@@ -207,6 +209,9 @@ class Precedent:
         lsid = self.lsid
         if self._session and lsid is not None and parts[self._session] != lsid.id:
             self.lsid = SessionId(parts[self._session], *lsid[1:])
+        if self.name == "find" and self.varying:  # other options may stand behind its filter
+            if not raw.startswith(_SIZE.pack(end - start - _FILTER_AT), start + _FILTER_AT):
+                return False
         self.elements = raw[start:end]
         if self._number:
             self.txn_number = number = parts[self._number]

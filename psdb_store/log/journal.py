@@ -47,6 +47,8 @@ class Journal:
         on_durable: Called after each write with the new durable position set.
         on_failure: Called once when a write failed.
         options: Settings; replaced when they change.
+        is_sole_copy: Nobody could take over while this disk hangs: a quick one is written on the
+            loop (decision 0008).
         is_held: Who appends calls `release` in the same turn; no write is scheduled until then.
         commit: Tells the commit index, for local lines.
 
@@ -77,6 +79,7 @@ class Journal:
         self._pending: list[bytes] = []
         self._pending_first = 0
         self.is_held = False
+        self.is_sole_copy = options.alone
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
         self._write_over = Latch()
@@ -141,11 +144,16 @@ class Journal:
     def _schedule(self) -> None:
         if not self._scheduled and self._writing is None:
             self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._flush)
+            asyncio.get_running_loop().call_soon(self._end_of_turn)
+
+    def _end_of_turn(self) -> None:
+        if self.is_sole_copy:
+            self.flush_here()
+        self._flush()
 
     def _flush(self) -> None:
         self._scheduled = False
-        if self._pending and self.failure is None:
+        if self._pending and self.failure is None and self._writing is None:
             self._write(*self._take_pending())
 
     def _take_pending(self) -> tuple[list[bytes], int, Position]:

@@ -152,6 +152,7 @@ class Driver:
             self._world.liveness.alive()
         self._tell_appended()
         self.core.tick()
+        self.engine.journal.is_sole_copy = self.is_serving and len(self.core.config.voters) == 1
         if not self.storage.is_busy:
             # Not after each entry: nobody waits for it.
             self.core.applied_to(self.engine.commit_index)
@@ -182,6 +183,7 @@ class Driver:
             self._apply_loop.run()
 
     def _on_durable(self) -> None:
+        self._tell_appended()  # a write on the loop's own thread ends before the next pump
         if not self.storage.is_busy:
             self.core.durable_to(self.engine.journal.durable.index, self.storage.generation)
             self.schedule()

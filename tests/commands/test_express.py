@@ -108,6 +108,17 @@ def test_what_the_road_asks_holds_at_once(client):
         writing.result()
 
 
+def test_a_shorter_precedent_does_not_hide_a_longer_one(client):
+    things = client.hidden.c
+    things.insert_one({"_id": 1})
+    for _ in range(10):
+        list(things.find({"a": 1}))
+    before = express_count(client)
+    for _ in range(20):
+        things.find_one({"_id": 1})
+    assert express_count(client) > before + 10
+
+
 def test_commits(client):
     things, before = client.commits.c, express_count(client)
     with client.start_session() as session:
