@@ -10,6 +10,7 @@ A repeated field name keeps its first place and its last value in the decoded `d
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
@@ -48,6 +49,8 @@ _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_MESSAGE_MAX
 _c_decode: Final = bson._bson_to_dict  # noqa: SLF001 -- the fast entry, without per-call set-up
 _c_decode_all: Final = bson._decode_all  # noqa: SLF001
 _c_encode: Final = bson._dict_to_bson  # noqa: SLF001
+if not bson.has_c():  # they take four frames for each level of a document
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), 1000 + 10 * NESTING_REPLY_MAX))
 _CANNOT: Final = (
     InvalidDocument, OverflowError, UnicodeError, RecursionError, ValueError, TypeError,
     SystemError,  # of binaries of subtype 255, by older PyMongos
