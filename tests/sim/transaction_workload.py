@@ -209,6 +209,9 @@ class TransactionScenario(ReplicaScenario):
 
     async def check(self, workers: list[Worker]) -> None:
         await super().check(workers)
+        if any(len(node.member.engine.transactions) for node in self.nodes):
+            # A client that has lost its connection and stopped leaves one to its time limit.
+            await asyncio.sleep(self.nodes[0].member.parameters["transactionLifetimeLimitSeconds"])
         for node in self.nodes:
             engine = node.member.engine
             expect(len(engine.transactions) == 0, f"{node.name} has open transactions")
