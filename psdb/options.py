@@ -44,7 +44,7 @@ STORAGE_FLAGS: Final = (
 _COUNTS: Final = {
     "configsvrs": "config servers",
     "replicas": "members of each shard, or of the replica set",
-    "routers": "routers",
+    "routers": "routers, or auto: one for each core",
     "shards": "shards",
 }
 
@@ -85,6 +85,15 @@ class _SetParameter(argparse.Action):
         chosen = dict(getattr(namespace, self.dest) or {})
         chosen[name] = value
         setattr(namespace, self.dest, chosen)
+
+
+def _routers(text: str) -> int:
+    if text != "auto":
+        if not text.lstrip("-").isdecimal():
+            raise argparse.ArgumentTypeError(f"invalid int value: {text!r}")
+        return int(text)
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    return min(cores or 1, 8)
 
 
 def _port(text: str) -> int:
@@ -232,7 +241,8 @@ def build_parser() -> argparse.ArgumentParser:
     _server_flags(up, "up")
     _storage_flags(up, "psdb-data")
     for name, text in _COUNTS.items():
-        up.add_argument(f"--{name}", type=int, default=1, metavar="N",
+        up.add_argument(f"--{name}", type=_routers if name == "routers" else int, default=1,
+                        metavar="N",
                         help=f"number of {text} (%(default)s); more are processes of their own")
     up.add_argument("--replset", metavar="NAME", default="",
                     help="start a plain replica set of this name, without a router")

@@ -12,7 +12,10 @@ from __future__ import annotations
 import asyncio
 import re
 from binascii import a2b_hex
+from collections.abc import Callable, Iterable
 from contextlib import nullcontext
+from itertools import accumulate, repeat
+from operator import itemgetter
 from typing import Any, Final
 
 import orjson
@@ -51,6 +54,14 @@ _BEGINNING: Final = re.compile(
     rb'|(-?[0-9]{1,9})(?=[,}])|"([^"\\]*)")'
 )
 """A record's line whose `_id` is an ObjectId, a small integer, or a string without escapes."""
+_UP_TO_ID: Final = rb'\n\{"c":".{8}","rid":([0-9]+),"o":\{"_id":'
+_UNIFORM: Final[tuple[tuple[re.Pattern[bytes], Callable[[Any], Iterable[bytes]]], ...]] = (
+    (
+        re.compile(_UP_TO_ID + rb'\{"\$oid":"(.{24})"\}'),
+        lambda texts: map(OBJECT_ID_LEAD.__add__, map(a2b_hex, texts)),
+    ),
+    (re.compile(_UP_TO_ID + rb"(-?[0-9]{1,9})[,}]"), lambda texts: map(key, map(int, texts))),
+)
 
 
 async def open_data_file(
@@ -213,10 +224,13 @@ class _Loader:
 
     def _skim(self, block: bytes) -> None:
         """Take in cold records: number and `_id` are at the beginning of a line."""
+        lines = block.split(b"\n")[:-1]
+        if self._skim_at_once(block, lines):
+            return
         records, id_keys, places = self.records, self._id_keys, self._places
         at, collation, match = self._at, self._c.collation, _BEGINNING.match
         offset = self._offset
-        for line in block.split(b"\n")[:-1]:
+        for line in lines:
             found = match(line)
             if found is None:
                 self._one(line, orjson.loads(line), offset)
@@ -231,6 +245,20 @@ class _Loader:
                 places[rid] = offset
             offset += len(line) + 1
         self._offset = offset
+
+    def _skim_at_once(self, block: bytes, lines: list[bytes]) -> bool:
+        """Do so without a loop, where all lines are records with one kind of `_id`."""
+        for pattern, keys_of in _UNIFORM:
+            found = pattern.findall(b"\n" + block) if pattern.match(b"\n" + lines[0]) else []
+            if len(found) == len(lines):
+                rids = list(map(int, map(itemgetter(0), found)))
+                self._id_keys.update(zip(rids, keys_of(map(itemgetter(1), found)), strict=True))
+                self.records.update(zip(rids, map(ColdRecord, rids, repeat(self._at)), strict=True))
+                offsets = accumulate([len(line) + 1 for line in lines], initial=self._offset)
+                self._places.update(zip(rids, offsets, strict=False))
+                self._offset += len(block)
+                return True
+        return False
 
     def _parse(self, block: bytes) -> None:
         """Take in documents."""

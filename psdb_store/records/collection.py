@@ -21,7 +21,7 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.excerpts import Excerpts
+from psdb_store.records.excerpts import BLOCK_BITS, Block, Excerpts
 from psdb_store.records.record import HOT, Record, documents_of
 
 if TYPE_CHECKING:
@@ -205,6 +205,28 @@ class Collection:
             self.excerpts = Excerpts()
         return self.excerpts.of(records, paths)
 
+    def block_after(self, after: int, paths: frozenset[str]) -> tuple[Block, int] | None:
+        """Return the next records up to a block's end, and the last number looked at.
+
+        None is the collection's end. The documents have at least these paths.
+        """
+        numbers = self._order
+        start = bisect_right(numbers, after)
+        if start == len(numbers):
+            return None
+        number = numbers[start] >> BLOCK_BITS
+        end = bisect_left(numbers, number + 1 << BLOCK_BITS, start)
+        excerpts = self.excerpts = self.excerpts or Excerpts()
+        is_whole = after >> BLOCK_BITS < number
+        block = excerpts.block(number, paths) if is_whole else None
+        if block is None:
+            records = list(filter(None, map(self.records.get, numbers[start:end])))
+            self.warm(records)
+            block = Block(records, excerpts.of(records, paths), paths)
+            if is_whole:
+                excerpts.keep(number, block)
+        return block, numbers[end - 1]
+
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""
         after: int | None = None
@@ -260,6 +282,8 @@ class Collection:
         self.records.update(zip(rids, records, strict=True))
         self.dirty.update(zip(rids, lines, strict=True))
         self.ids.update(ids)
+        if self.excerpts is not None:
+            self.excerpts.written(self.next_rid)
         index = self.id_index
         if index is not None and index.is_built:
             for id_key, rid in ids.items():
@@ -274,6 +298,8 @@ class Collection:
         if old.home is not None:
             old.home.let_go(old)
         self.records[record.rid] = record
+        if self.excerpts is not None:
+            self.excerpts.written(record.rid)
         self.dirty[record.rid] = record
         self.data_size_bytes += len(record.raw) - len(old.raw)
 
@@ -291,12 +317,16 @@ class Collection:
 
     def _link(self, id_key: bytes, rid: int) -> None:
         self.ids[id_key] = rid
+        if self.excerpts is not None:
+            self.excerpts.written(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.add((id_key,), rid)
 
     def _unlink(self, id_key: bytes, rid: int) -> None:
         del self.ids[id_key]
+        if self.excerpts is not None:
+            self.excerpts.written(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.discard((id_key,), rid)
@@ -358,7 +388,7 @@ class Collection:
     ) -> None:
         """Take over all records of a data file at once, in any order of rid."""
         rids = list(records)
-        self.records = records
+        self.records, self.excerpts = records, None
         self.ids.update(zip(id_keys.values(), id_keys, strict=True))
         if any(a > b for a, b in pairwise(rids)):
             rids = sorted(rids)

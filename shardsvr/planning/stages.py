@@ -8,6 +8,7 @@ latest version at the time of the pull. Rows of index stages are `(key, rid)`, o
 
 from __future__ import annotations
 
+from typing import Final
 from collections.abc import Callable
 from typing import Any
 
@@ -17,8 +18,12 @@ from psdb_query.bounds_ranges import KeyRanges
 from psdb_query.context import Env
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.collection import Collection
+from psdb_store.records.excerpts import BLOCK_BITS
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
+
+_BLOCKS_FROM: Final = 50_000
+"""So many documents make a scan long enough to keep lists for the next one."""
 
 
 class Stage:
@@ -105,6 +110,8 @@ class CollectionScan(Stage):
     def pull(self, want: int) -> list[Record]:
         """Look at the next `want` documents."""
         check_collection(self._collection)
+        if want >> BLOCK_BITS and self._filter is not None and self._goes_by_blocks(self._filter):
+            return self._pull_blocks(self._filter, want >> BLOCK_BITS)
         records = self._collection.scan(self._after, want, self._reverse)
         if self._after is not None and self._collection.collection.is_capped:
             self._check_place()
@@ -118,6 +125,30 @@ class CollectionScan(Stage):
             records = self._filter.select(records, self._collection.collection)
         self.advanced += len(records)
         return records
+
+    def _goes_by_blocks(self, selector: Selector) -> bool:
+        """Tell whether it reads some fields of the latest state of a large collection."""
+        c = self._collection
+        return (
+            type(c) is Collection and c.count >= _BLOCKS_FROM and not c.is_capped
+            and not c.virtual and not self._reverse and bool(selector.paths)
+            and "" not in selector.paths
+        )
+
+    def _pull_blocks(self, selector: Selector, count: int) -> list[Record]:
+        collection, found = self._collection.collection, []
+        for _ in range(count):
+            more = collection.block_after(self._after or 0, selector.paths)
+            if more is None:
+                self.done = True
+                break
+            block, self._after = more
+            self.works += len(block.records)
+            self.docs_examined += len(block.records)
+            found += selector.among(block.records, block.documents)
+        collection.warm(found)
+        self.advanced += len(found)
+        return found
 
     def _check_place(self) -> None:
         """Raise 136 when a capped collection has passed over the last document looked at."""
@@ -140,11 +171,11 @@ class CollectionScan(Stage):
 class Selector:
     """A filter over records: whole batches at once where that is faster."""
 
-    __slots__ = ("_batch", "_env", "_paths", "matches")
+    __slots__ = ("_batch", "_env", "matches", "paths")
 
     def __init__(self, filter_: Any, env: Env) -> None:
         self._env = env
-        self._paths = filter_.paths
+        self.paths = filter_.paths
         self._batch = filter_.batch
         matches = filter_.matches
         self.matches: Callable[[Record], bool] = lambda record: matches(record.document(), env)
@@ -153,7 +184,11 @@ class Selector:
         """Return the records whose documents match, in order; they may be a part of a scan."""
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
-        docs = documents_of(records) if scanned is None else scanned.decoded(records, self._paths)
+        docs = documents_of(records) if scanned is None else scanned.decoded(records, self.paths)
+        return self.among(records, docs)
+
+    def among(self, records: list[Record], docs: list[Document]) -> list[Record]:
+        """Return the records that match, given their documents."""
         kept = self._batch(docs, self._env)
         if len(kept) == len(docs):
             return records

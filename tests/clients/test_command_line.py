@@ -197,3 +197,11 @@ def test_counting_decodes_nothing(server: Server) -> None:
         assert client.counting.c.count_documents({}) == 500
         assert client.counting.c.count_documents({}, skip=10, limit=20) == 20
         assert client.counting.c.count_documents({"v": 1}) == 167
+
+
+@pytest.mark.parametrize(("cores", "routers"), [(3, 3), (64, 8)])
+def test_a_router_for_each_core(monkeypatch, cores, routers):
+    from psdb import options
+
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: range(cores), raising=False)
+    assert options.parse(["up", "--routers", "auto"]).routers == routers

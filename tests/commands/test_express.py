@@ -196,3 +196,23 @@ def test_scans_of_a_collection_that_is_not_kept_decoded(client):
         things.update_one({"_id": 16}, {"$set": {"b": 99}})
         rows[16]["b"] = 99
     things.drop()
+
+
+def test_scans_by_blocks_show_every_write(client):
+    things = client.blocks.c
+    rows = {n: {"_id": n, "a": n % 500, "b": n % 3} for n in range(51_000)}
+    things.insert_many(rows.values())
+
+    def check():
+        for spec in ({"a": 7}, {"a": 7, "b": 1}):
+            wanted = [row for row in rows.values() if spec.items() <= row.items()]
+            assert list(things.find(spec)) == wanted
+
+    check()
+    things.update_one({"_id": 20_000}, {"$set": {"a": 7}})
+    rows[20_000]["a"] = 7
+    things.delete_one(rows.pop(30_007))
+    for more in ([-1], [-2, -3]):
+        things.insert_many(rows.setdefault(n, {"_id": n, "a": 7, "b": 1}) for n in more)
+        check()
+    things.drop()
