@@ -156,7 +156,7 @@ def _writers(results: Figures) -> str:
 
 def _transactions(results: Figures) -> str:
     rows = [
-        [f"on {name}", f"{row['plain_us'] / 1000:.0f} ms", f"{row['transaction_us'] / 1000:.0f} ms",
+        [f"on {name}", f"{row['plain_us'] / 1000:.1f} ms", f"{row['transaction_us'] / 1000:.1f} ms",
          f"{row['ratio']:.1f}"]
         for name, row in results.items() if "ratio" in row
     ]
@@ -164,8 +164,8 @@ def _transactions(results: Figures) -> str:
     return TRANSACTIONS + table("inserts | plain | in a transaction | ratio", rows) + (
         f"\n{idle['transactions']:,} transactions that are open, each with an insert, take "
         f"{idle['kib_each']:.0f} KiB each, and\nother inserts no longer: "
-        f"{idle['before_us'] / 1000:.0f} ms before, "
-        f"{idle['beside_us'] / 1000:.0f} ms beside them.\n"
+        f"{idle['before_us'] / 1000:.1f} ms before, "
+        f"{idle['beside_us'] / 1000:.1f} ms beside them.\n"
     )
 
 

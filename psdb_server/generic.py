@@ -404,7 +404,7 @@ def _write_concern(generic: Generic, value: Any, command: Command) -> None:
         raise MongoError(Code.INVALID_OPTIONS, "Command does not support writeConcern")
 
 
-_WITH_RAW_DATA: Final = frozenset({
+WITH_RAW_DATA: Final = frozenset({
     "aggregate", "bulkWrite", "collStats", "count", "createIndexes", "delete", "distinct",
     "dropIndexes", "explain", "find", "findAndModify", "insert", "listCollections", "listIndexes",
     "update",
@@ -413,7 +413,7 @@ _WITH_RAW_DATA: Final = frozenset({
 
 def _raw_data(generic: Generic, value: Any, command: Command) -> None:
     generic.raw_data = CHECKS["bool"](value, "rawData")
-    if generic.raw_data and command.name not in _WITH_RAW_DATA:
+    if generic.raw_data and command.name not in WITH_RAW_DATA:
         raise MongoError(Code.INVALID_OPTIONS, "Command does not support the rawData option")
 
 

@@ -389,7 +389,7 @@ class Node:
         """Return what a role knows of how an operation ran."""
         return {}
 
-    def parameter(self, name: str) -> Any:
+    async def parameter(self, name: str) -> Any:
         """Return what `getParameter` tells."""
         return self.parameters[name]
 

@@ -195,6 +195,12 @@ class Router(Node):
 
         return ForeignDatabase(self, row, engine, way)
 
+    async def parameter(self, name: str) -> Any:
+        """Return what `getParameter` tells; the config servers know the version of the data."""
+        if name == "featureCompatibilityVersion" and not self.routing.config.is_away():
+            return (await self.routing.config.command("admin", {"getParameter": 1, name: 1}))[name]
+        return await super().parameter(name)
+
     def check_database(self, name: str) -> None:
         """Refuse `local` as well: every member has its own."""
         if name == "local":

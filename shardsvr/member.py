@@ -193,11 +193,11 @@ class Member(Node):
             self.change_feed.close()
         self.change_feed = Feed(self.engine)
 
-    def parameter(self, name: str) -> Any:
+    async def parameter(self, name: str) -> Any:
         """Return what `getParameter` tells; the version of the data stands in the data."""
         if name == compatibility.IDENTITY:
             return {"version": compatibility.version_of(self)}
-        return super().parameter(name)
+        return await super().parameter(name)
 
     def parameter_changed(self, name: str) -> None:
         """Keep as much history as was asked for, from now on; wake who waits for a time."""

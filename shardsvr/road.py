@@ -45,6 +45,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_query.numeric import clamp_to_long
 from psdb_server.command import Command, Reply, Request
+from psdb_server.generic import WITH_RAW_DATA
 from psdb_server.road import Admission, Layer, Road, Run
 from psdb_server.transactions import ENDING
 from psdb_shardsvr.catalogue.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, default_concern
@@ -75,6 +76,10 @@ def _takes_turn(command: Command) -> bool:
 
 def _reads_at_levels(command: Command) -> bool:
     return command.read_concern and not command.writes
+
+
+def _takes_raw_data(command: Command) -> bool:
+    return command.name in WITH_RAW_DATA
 
 
 def _commits(command: Command) -> bool:
@@ -112,7 +117,7 @@ class MemberSteps:
                 Admission("read time", self._read_time),
                 Admission("profiling", self._profiling),
                 Admission("ownership", self._ownership),
-                Admission("raw data", self._raw_data),
+                Admission("raw data", self._raw_data, _takes_raw_data),
                 Admission("defaults", self._defaults, _reads_at_levels),
                 Admission("write block", self._write_block, _writes),
             ),

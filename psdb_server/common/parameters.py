@@ -45,7 +45,7 @@ async def get_parameter(request: Request) -> Reply:
     everything = target == "*" or options.get("allParameters", False)
     value_of = request.node.parameter
     reply: Document = {
-        name: _shown(row, value_of(name), details=options.get("showDetails", False))
+        name: _shown(row, await value_of(name), details=options.get("showDetails", False))
         for name, row in PARAMETERS.items()
         if _set_at(row, options.get("setAt")) and (everything or name in request.body)
         and request.node.parameters[name] != ""

@@ -8,9 +8,8 @@ latest version at the time of the pull. Rows of index stages are `(key, rid)`, o
 
 from __future__ import annotations
 
-from typing import Final
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document

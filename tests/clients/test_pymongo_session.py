@@ -40,7 +40,7 @@ def test_presents_itself_as_mongos(client: MongoClient) -> None:
     hello = client.admin.command("hello")
     assert hello["msg"] == "isdbgrid"
     assert hello["isWritablePrimary"] is True
-    assert hello["maxWireVersion"] == 25
+    assert hello["maxWireVersion"] == 27
     assert hello["logicalSessionTimeoutMinutes"] == 30
     assert client.is_mongos
     assert client.server_info()["version"].startswith("8.2")
@@ -295,7 +295,7 @@ def test_what_comes_later_answers_clearly(client: MongoClient) -> None:
         ({"find": "c", "filter": {"a": {"$nonsense": 1}}}, 2),
         ({"aggregate": "c", "pipeline": [{"$nonsense": 1}], "cursor": {}}, 40324),
         ({"find": "c", "limit": -5}, 2),
-        ({"find": 5}, 14),
+        ({"find": 5}, 73),
         ({"find": "c", "readConcern": {"level": "nonsense"}}, 2),
         ({"update": "c", "updates": [{"q": {}, "u": {"$nonsense": {"a": 1}}}]}, 9),
     ],

@@ -13,8 +13,11 @@ from psdb_world.real import real_world
 READ = ["read time", "profiling", "ownership"]
 ROADS = {
     "ping": ["who may", *READ, "run"],
-    "find": ["who may", *READ, "defaults", "read concern", "run"],
-    "insert": ["who may", "history", *READ, "write block", "settle", "fsync lock", "turn", "run"],
+    "find": ["who may", *READ, "raw data", "defaults", "read concern", "run"],
+    "insert": [
+        "who may", "history", *READ, "raw data", "write block", "settle", "fsync lock", "turn",
+        "run",
+    ],
     "drop": ["who may", "history", *READ, "write block", "settle", "fsync lock", "run"],
     "fsync": ["who may", *READ, "run"],
 }

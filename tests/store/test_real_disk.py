@@ -121,7 +121,7 @@ def test_a_process_that_ends_without_a_word_loses_nothing(tmp_path: Path) -> Non
 
 
 def test_a_lone_writer_syncs_without_a_turn_of_the_loop(tmp_path: Path) -> None:
-    """Once the disk has shown that it is quick; others' writes go to the thread as ever."""
+    """Once the disk has shown that it is quick; other writes go together when their turn ends."""
 
     async def body(world: World) -> None:
         engine = await Engine.open(world, str(tmp_path / "db"), options=OPTIONS)
@@ -140,13 +140,13 @@ def test_a_lone_writer_syncs_without_a_turn_of_the_loop(tmp_path: Path) -> None:
                 waiting.send(None)  # done at the first step: nothing was waited for
             assert engine.journal.durable.index == engine.commit_index == index
         assert synced == ["journal"] * 3
-        await put(engine, c, {"_id": 3})
-        assert len(synced) == 3
+        await asyncio.gather(put(engine, c, {"_id": 3}), put(engine, c, {"_id": 4}))
+        assert len(synced) == 4
         await engine.close()
         reopened = await Engine.open(world, str(tmp_path / "db"), options=OPTIONS)
         again = reopened.collection("shop", "orders")
         assert again is not None
-        assert again.count == 4
+        assert again.count == 5
         await reopened.close()
 
     real_run(body)
