@@ -124,6 +124,8 @@ def labelled(error: Exception, body: Document) -> Exception:
         return error
     if "aggregate" in body and _is_change_stream(body):
         return with_stream_label(error)
+    if error.code == Code.NO_SUCH_TRANSACTION and "writeConcernError" in error.extra:
+        return error  # another primary may have committed it: it must not be run again
     label = _label(error.code, body)
     return error if label is None or label in error.labels else _with_label(error, label)
 

@@ -2,6 +2,10 @@
 
 An answer stands for the term in which the command ran: if the primary stepped down meanwhile, what
 it did may be undone, and the client is told so instead (11602, which drivers retry).
+
+An entry that is committed proves that its primary was in office. A command that appends none has no
+such proof: a primary that is deposed and does not know it would say "no such transaction" or "done
+already" of what its successor has. Where others act on such an answer for good, the set is asked.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.command import Reply, Request
 from psdb_server.road import Run
+from psdb_server.transactions import ENDING
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.write_concern import answer, with_failure
 from psdb_shardsvr.writes.write_timeout import WriteTimeout, WriteTimeoutError
@@ -24,12 +29,15 @@ if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
+_MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting"})
+"""Routes: the shards refuse who comes with old ones."""
+
 
 async def execute(
     member: Member, replica_set: ReplicaSet, request: Request, run: Run
 ) -> Reply:
     """Run a command that writes and wait for its write concern."""
-    term = member.engine.writer.term
+    term, log_end = member.engine.writer.term, member.engine.log_end
     failed: MongoError | None = None
     reply: Any = None
     concern = member.write_concern(request)
@@ -42,9 +50,29 @@ async def execute(
     except WriteTimeoutError:
         return _unfinished(replica_set, request, concern, term)
     failure = await settle(member, replica_set, concern, term, limit)
+    if failure is None and member.engine.log_end == log_end and _is_final(request.command.name):
+        failure = await _confirm_office(replica_set, concern, limit)
     if failed is not None:
         raise failed if failure is None else _with_both(failed, failure)
     return with_failure(answer(request, reply, concern), failure)
+
+
+def _is_final(name: str) -> bool:
+    """Tell whether who sends a command takes its answer for the whole set's last word."""
+    return name in ENDING or (name.startswith("_") and name not in _MAY_BE_STALE)
+
+
+async def _confirm_office(
+    replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
+) -> Document | None:
+    from psdb_shardsvr.replication import write_concern as concerns
+
+    try:
+        async with asyncio.timeout(None if limit is None else limit.left):
+            await replica_set.waiters.linearize()
+    except TimeoutError:
+        return concerns.timed_out(concern)
+    return None
 
 
 def _write_timeout(concern: Document) -> WriteTimeout | None:

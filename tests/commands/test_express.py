@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import socket
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +14,7 @@ from pymongo import MongoClient
 from pymongo.errors import BulkWriteError
 
 from psdb.testing import ReplicaSet
+from psdb_wire.frames import build_op_msg
 from servers import RawClient, Server
 from sharding.writers import code_of, wait_until
 
@@ -216,3 +218,24 @@ def test_scans_by_blocks_show_every_write(client):
         things.insert_many(rows.setdefault(n, {"_id": n, "a": 7, "b": 1}) for n in more)
         check()
     things.drop()
+
+
+@pytest.mark.parametrize(("body", "sequences"), [
+    ({"find": "c", "filter": {"_id": 1}, "limit": 1}, []),
+    ({"insert": "c"}, [("documents", [bson.encode({"a": "text"})])]),
+])
+def test_any_byte_of_a_known_request_may_be_wrong(client, body, sequences):
+    """The server's log is watched for bugs, as after every test."""
+    client.damaged.c.replace_one({"_id": 1}, {}, upsert=True)
+    good = build_op_msg(1, 0, bson.encode({**body, "$db": "damaged"}), sequences=sequences)
+    before = express_count(client)
+    for at in range(20, len(good)):
+        bad = good[:at] + bytes([good[at] ^ 0x81]) + good[at + 1 :]
+        with socket.create_connection(client.address, 30) as link, link.makefile("rb") as replies:
+            for message in [good] * 8 + [bad]:
+                link.sendall(message)
+                size = int.from_bytes(replies.read(4), "little")
+                reply = bson.decode(replies.read(size - 4)[17:])
+                assert reply["ok"] or (message is bad and reply["code"] != 1), (at, reply)
+    assert express_count(client) > before + 20
+    assert client.damaged.command("validate", "c")["valid"]

@@ -67,6 +67,12 @@ FAULTS: tuple[Fault, ...] = (
         'command.name not in ("abortTransaction", "_shardsvrPrepareTransaction")',
     ),
     _left_out(
+        "a primary that has written nothing is believed",
+        "sim.test_interleavings:"
+        "test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing",
+        "psdb_shardsvr.writes.replicated", "await replica_set.waiters.linearize()", "pass",
+    ),
+    _left_out(
         "what was only read is not confirmed",
         "sim.test_interleavings:test_what_was_read_elsewhere_may_be_undone",
         "psdb_router.transactions.commands",

@@ -22,6 +22,7 @@ from psdb_store.engine import Engine
 from psdb_store.transactions.prepared import Prepared
 from sim.client import SimClient
 from sim.cluster import SimNode
+from sim.replica_scenario import PORT
 from sim.replica_workload import MAJORITY
 from sim.test_sharded_scripts import Scripted, run
 from sim.workload import DB
@@ -137,6 +138,34 @@ def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None
 
     async def abort(engine: Engine) -> None:
         engine.transactions.abort_prepared(engine.state.prepared.get(SESSION, 1), "")
+
+    run(script)
+
+
+def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> None:
+    """Its successor may have prepared or committed the transaction, or have the collection."""
+    session: Document = {"lsid": SESSION.document, "txnNumber": Int64(1), "autocommit": False}
+
+    async def script(trial: Scripted) -> None:
+        _, near, far = await begin(trial)
+
+        async def ask(body: Document) -> MongoError:
+            with pytest.raises(MongoError) as refused:
+                await far.member.sharding.hand_over(f"{near.name}:{PORT}", body)
+            assert "TransientTransactionError" not in refused.value.labels, body
+            return refused.value
+
+        await asyncio.sleep(3)  # in virtual time: all that follows the moves is committed
+        cut_off(trial, near, "shard0")
+        hasty, *patient = await asyncio.gather(*(far.run(ask(body)) for body in (
+            {"commitTransaction": 1, **session, "writeConcern": {**MAJORITY, "wtimeout": 50}},
+            {"commitTransaction": 1, **session},
+            {"coordinateCommitTransaction": 1, **session},
+            {"_shardsvrDecideTransaction": 1, **session},
+            {"_shardsvrMayLeave": 1},
+        )))
+        assert (hasty.code, hasty.extra["writeConcernError"]["code"]) == (251, 64)
+        assert [error.code for error in patient] == [11602] * 4
 
     run(script)
 
