@@ -34,6 +34,13 @@ REQUESTS: Final = """
 every message with a canned reply. That is the floor for a server in Python, driver and socket
 included.
 """
+PEERS: Final = """
+## Beside a peer
+
+`python bench/peers.py NAME=PORT …` with PyMongo 4.10: microseconds a call, and the requests a
+second of sixteen client processes that find and insert. mongo-java-server 1.47 has no log and no
+sessions, which spares the driver work too: it is about as fast as the null server.
+"""
 WRITERS: Final = """
 ## Many writers
 
@@ -117,7 +124,7 @@ def page() -> str:
     results = read("results")
     return "".join((
         HEAD.format(machine=results["machine"]),
-        _requests(results), _writers(read("replica_set")),
+        _requests(results), _peers(read("peers")), _writers(read("replica_set")),
         _transactions(read("transactions")), _storage(read("storage")),
         _pipelines(read("pipelines")), _filters(read("filters")), _coming_back(read("come_back")),
         _streams(read("streams")),
@@ -146,6 +153,12 @@ def _requests(results: Figures) -> str:
         f"From the start of the process to the first answered ping it takes "
         f"{start['seconds']:.2f} s and {start['resident_mb']:.0f} MiB.\n"
     )
+
+
+def _peers(results: Figures) -> str:
+    calls = ("ping", "find_one", "insert_one", "update_one", "insert_many", "load")
+    rows = [[name, *(f"{row[call]:,}" for call in calls)] for name, row in results.items()]
+    return PEERS + table(f"server | {' | '.join(calls[:-1])} of 1,000 | 16 clients", rows)
 
 
 def _writers(results: Figures) -> str:
