@@ -39,10 +39,9 @@ $(STAMP): pyproject.toml requirements.lock
 run: install
 	$(BIN)/psdb up --dashboard
 
-# One worker more than two cores: many tests wait for elections.
 test: install
 	@bash tests/tools.sh
-	$(BIN)/python -m pytest -q --numprocesses 3 --dist loadfile --no-loadscope-reorder
+	$(BIN)/python -m pytest -q --numprocesses 2 --dist loadfile --no-loadscope-reorder
 
 lint: install
 	$(BIN)/ruff check .
