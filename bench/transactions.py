@@ -27,7 +27,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 from cluster.up import Client, Cluster  # noqa: E402
 
 RESULTS: Final = ROOT / "bench" / "transactions.json"
-ROUNDS: Final = 15
+ROUNDS: Final = 45
 EACH: Final = 60
 OPEN: Final = 1000
 

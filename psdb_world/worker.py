@@ -52,7 +52,12 @@ class Worker:
         return result
 
     def _took(self, seconds: float) -> None:
-        self.quick_run = self.quick_run + 1 if seconds < QUICK_SECONDS else 0
+        """Count a piece of work; one that is a little late has mostly waited for a processor."""
+        if seconds < QUICK_SECONDS:
+            self.quick_run = min(self.quick_run + 1, 2 * QUICK_RUN)
+        else:
+            left = self.quick_run - int(seconds / QUICK_SECONDS) - 1
+            self.quick_run = left if left >= QUICK_RUN else 0
 
     def stop(self, timeout_seconds: float) -> None:
         """Let the thread finish what is queued and end."""

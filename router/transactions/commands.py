@@ -77,8 +77,7 @@ async def commit_own(transaction: RoutedTransaction, concern: Document) -> Docum
     """Commit a transaction that the router has begun by itself; return the shard's reply."""
     transaction.ended = True
     written = transaction.written
-    if len(written) < len(transaction.parts):
-        await _confirm_reads(transaction)
+    await _confirm_reads(transaction)
     if not written:
         return {}
     command: Document = {"commitTransaction": 1}
@@ -91,12 +90,12 @@ async def commit_own(transaction: RoutedTransaction, concern: Document) -> Docum
 
 async def _confirm_reads(transaction: RoutedTransaction) -> None:
     """End the parts that have only read; where one cannot confirm that, nothing is committed."""
+    readers = [part for part in transaction.parts.values() if part.begun and not part.writes]
+    if not readers:
+        return
     commit: Document = {"commitTransaction": 1, **transaction.fields()}
     try:
-        await asyncio.gather(*(
-            part.channel.command("admin", commit)
-            for part in transaction.parts.values() if part.begun and not part.writes
-        ))
+        await asyncio.gather(*(part.channel.command("admin", commit) for part in readers))
     except MongoError as error:
         if error.code in RETRYABLE_CODES:
             raise  # it may be asked again

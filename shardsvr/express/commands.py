@@ -61,6 +61,7 @@ class Find(ExpressLane):
 
     counted = "returned"
     writes = False
+    serves_sharded = True
 
     def __init__(self, member: Member, known: Precedent, routed: Routed | None) -> None:
         super().__init__(member, known, routed)
@@ -77,7 +78,7 @@ class Find(ExpressLane):
             record = _record(collection, _fields(known).get("filter"))
         else:
             return None
-        if record is None:
+        if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
             return None
         raw, end = record.raw, self._end
         return _CURSOR.pack(
@@ -182,10 +183,10 @@ _IN_TRANSACTIONS: Final[dict[str, type[ExpressLane]]] = {
 
 
 def open_lane(member: Member, known: Precedent, routed: Routed | None) -> Lane | None:
-    """Return the lane of a precedent; there is none to the server's own or sharded collections."""
+    """Return the lane of a precedent; there is none to the server's own collections."""
     if known.db in ("admin", "config", "local") and known.name in _LANES:
         return None
-    if routed is not None and routed.shard is not UNSHARDED:
-        return None
     lane = (_LANES if known.generic.autocommit is None else _IN_TRANSACTIONS).get(known.name)
-    return None if lane is None else lane(member, known, routed).answer
+    if lane is None or not (routed is None or routed.shard is UNSHARDED or lane.serves_sharded):
+        return None
+    return lane(member, known, routed).answer

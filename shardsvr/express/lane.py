@@ -19,6 +19,7 @@ from psdb_server.operations import Operation
 from psdb_server.precedents import Answer, Precedent
 from psdb_server.replies import document_elements, success
 from psdb_shardsvr.maintenance.usage import Usage
+from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.writes import replicated
 from psdb_store.engine import Engine
 from psdb_store.log.segments import Position
@@ -61,6 +62,8 @@ class ExpressLane:
     Attributes:
         counted: What `serverStatus` says of its document.
         is_unsharded: The log names documents by their `_id` alone.
+        serves_sharded: It heeds `ownership`.
+        ownership: What of a sharded collection a router's request may see and make here.
 
     """
 
@@ -68,10 +71,12 @@ class ExpressLane:
     writes: ClassVar[bool] = True
     looks_up: ClassVar[bool] = True
     is_statement: ClassVar[bool] = False
+    serves_sharded: ClassVar[bool] = False
 
     def __init__(self, member: Member, known: Precedent, routed: Routed | None) -> None:
         self.member = member
         self.is_unsharded = False
+        self.ownership: Ownership | None = None
         self._routed = routed
         self._router = None if known.node is member else known.node
         self._nodes = (member,) if self._router is None else (member, self._router)
@@ -128,7 +133,7 @@ class ExpressLane:
         """Ask what holds for an era."""
         member, routed = self.member, self._routed
         collection = member.engine.collection(known.db, known.target)
-        if not (routed is None or member.sharding.versions.holds(known.ns, known.db, routed)):
+        if routed is not None and member.sharding.versions.mismatch(known.ns, routed) is not None:
             known.lane = None  # the router may know better by the next time
             return False
         if collection is None or collection.options or collection.virtual:
@@ -137,6 +142,7 @@ class ExpressLane:
             return False
         collection.usage = collection.usage or Usage()
         self.is_unsharded = self.writes and member.sharding.shard_key(collection) is None
+        self.ownership = None if routed is None else member.sharding.ownership(known.ns)
         self._era = member.era.number
         return True
 

@@ -34,7 +34,7 @@ class StagedInsert(ExpressLane):
 
     counted = "inserted"
     writes = looks_up = False
-    is_statement = True
+    is_statement = serves_sharded = True
 
     def answer(self, known: Precedent, connection: Connection) -> Answer:
         """Answer a request; None when it has to take the road."""
@@ -50,6 +50,8 @@ class StagedInsert(ExpressLane):
             return None
         document, _ = documents.as_it_is(raw) or (None, None)
         if document is None or collection.busy is not None:
+            return None
+        if not (self.ownership is None or self.ownership.owns(document)):
             return None
         if not known.generic.start_transaction:
             transaction = _open(self, lsid, number)

@@ -13,15 +13,14 @@ The participants are noted before the first of them prepares, and the decision i
 anybody hears of it. When the document goes, this shard's session record has the outcome, for those
 who ask again.
 
-This shard's own part needs no wait in between: its `prepare` follows the participants in the same
-log, and its `commit` the decision, so neither is committed without the other, and one sync does.
+This shard does its own part while the others do theirs. Its vote needs no wait: the decision
+follows it in the same log, and is not committed without it.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from bson.int64 import Int64
@@ -32,7 +31,6 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.labels import RETRYABLE_CODES
 from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_store.transactions.prepared import Prepared
 from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
@@ -51,9 +49,6 @@ class TwoPhaseCommit(Coordinator):
     once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
     """
 
-    _own: Prepared | None = None
-    _is_decided_here = False
-
     @property
     def ns(self) -> str:
         """What `currentOp` shows: it is about no collection."""
@@ -61,8 +56,9 @@ class TwoPhaseCommit(Coordinator):
 
     @property
     def _participants(self) -> list[Document]:
+        """The others first: they work while this shard does."""
         rows: list[Document] = self.document["participants"]
-        return rows
+        return sorted(rows, key=self._is_here)
 
     async def run(self) -> None:
         """Carry it out; whoever asks later finds the outcome in the session's record."""
@@ -71,51 +67,33 @@ class TwoPhaseCommit(Coordinator):
         finally:
             self.member.transactions.committing.pop(_key(self.document), None)
 
-    async def note_participants(self) -> bool:
-        """Write the document, and this shard's `prepare` behind it."""
-        await self._ready()
-        self.begin_with()
-        (lsid, number), member = _key(self.document), self.member
-        part = member.transactions.latest.get(lsid)
-        if (
-            part is not None and part.number == number and not part.work.made and self._is_free()
-            and self._left(but_this=True) != self._participants
-        ):
-            with suppress(MongoError):  # the phase asks again, and decides
-                self._own = part.work.prepare_now("commitTransaction", lsid, number)
-        await self.settled()
-        return True
-
     def _is_free(self) -> bool:
         """Tell whether this shard's part has nothing to wait for; else it is asked as all are."""
         member = self.member
         return not member.fsync_lock.locks and _key(self.document)[0] not in member.steps.turns
 
-    def _left(self, *, but_this: bool) -> list[Document]:
-        own = self.member.shard_name if but_this else None
-        return [row for row in self._participants if row["shard"] != own]
+    def _is_here(self, participant: Document) -> bool:
+        return bool(participant["shard"] == self.member.shard_name)
 
     async def prepare(self) -> None:
         """Have everybody vote."""
         seconds = self.member.parameters["transactionLifetimeLimitSeconds"]
-        votes = [] if self._own is None else [time_of(self._own.at)]
         try:
             async with asyncio.timeout(seconds):
-                votes += await _together(map(self._vote, self._left(but_this=bool(votes))))
+                votes = await _together(map(self._vote, self._participants))
         except TimeoutError:
             self._abort(MongoError(Code.EXCEEDED_TIME_LIMIT, "a participant did not vote in time"))
         except MongoError as error:
             self._abort(error)
         else:
-            decision = {"commitTimestamp": max(votes)}
-            self.end_phase(decision=decision)
-            if self._own is not None and self._is_free():
-                self.member.engine.transactions.commit_prepared(
-                    self._own, decision["commitTimestamp"], "commitTransaction"
-                )
-                self._is_decided_here = True
+            self.end_phase(decision={"commitTimestamp": max(votes)})
 
     async def _vote(self, participant: Document) -> Timestamp:
+        if self._is_here(participant) and self._is_free():
+            lsid, number = _key(self.document)
+            part = self.member.transactions.latest.get(lsid)
+            if part is not None and part.number == number and part.is_open and not part.work.made:
+                return time_of(part.work.prepare_now("commitTransaction", lsid, number).at)
         while True:
             try:
                 reply = await self._ask(participant, _PREPARE)
@@ -147,11 +125,19 @@ class TwoPhaseCommit(Coordinator):
             ))
         else:
             command["commitTimestamp"] = time
-        left = self._left(but_this=self._is_decided_here)
-        await _together(self._ask(row, command) for row in left)
+        await _together(self._announce(row, command) for row in self._participants)
         self.tell({})
         # The documents of all that end within a moment go with one sync.
         await asyncio.sleep(-self.member.world.clock.monotonic() % _PAUSE_SECONDS)
+
+    async def _announce(self, participant: Document, command: Document) -> None:
+        engine, time = self.member.engine, command.get("commitTimestamp")
+        own = engine.state.prepared.get(*_key(self.document))
+        if own is None or time is None or not (self._is_here(participant) and self._is_free()):
+            await self._ask(participant, command)
+        else:
+            engine.transactions.commit_prepared(own, time, "commitTransaction")
+            await self.settled()
 
     async def _ask(self, participant: Document, command: Document) -> Document:
         identifier = self.document["_id"]
@@ -168,7 +154,7 @@ TWO_PHASE_COMMIT = Kind(
         Phase("prepare", TwoPhaseCommit.prepare, undo=TwoPhaseCommit.give_up, attempts=1),
         Phase("decide", TwoPhaseCommit.decide),
     ),
-    begin=TwoPhaseCommit.note_participants, make=TwoPhaseCommit,
+    make=TwoPhaseCommit,
 )
 
 
@@ -201,9 +187,6 @@ def take_up(member: Member) -> None:
 
 async def _together(works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Do all at once; the first error ends the others."""
-    works = list(works)
-    if len(works) == 1:
-        return [await works[0]]
     tasks = [asyncio.get_running_loop().create_task(work) for work in works]
     try:
         return await asyncio.gather(*tasks)

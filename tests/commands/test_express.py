@@ -13,7 +13,7 @@ from bson import Binary, Decimal128, Int64, Timestamp
 from pymongo import MongoClient
 from pymongo.errors import BulkWriteError
 
-from psdb.testing import ReplicaSet
+from psdb.testing import ReplicaSet, ShardedCluster
 from psdb_wire.frames import build_op_msg
 from servers import RawClient, Server
 from sharding.writers import code_of, wait_until
@@ -239,3 +239,21 @@ def test_any_byte_of_a_known_request_may_be_wrong(client, body, sequences):
                 assert reply["ok"] or (message is bad and reply["code"] != 1), (at, reply)
     assert express_count(client) > before + 20
     assert client.damaged.command("validate", "c")["valid"]
+
+
+@pytest.mark.slow
+def test_lanes_heed_what_a_shard_owns():
+    with ShardedCluster(shards=2) as cluster, MongoClient(cluster.uri) as routed:
+        admin, things = routed.admin, routed.owned.c
+        admin.command("enableSharding", "owned", primaryShard="shard0")
+        admin.command("shardCollection", "owned.c", key={"_id": 1})
+        host = routed.config.shards.find_one("shard0")["host"].rpartition("/")[2]
+        with MongoClient(host) as shard, routed.start_session() as session:
+            for n in range(40):
+                if n == 30:
+                    assert express_count(shard) > 25
+                    admin.command("moveChunk", "owned.c", find={"_id": 0}, to="shard1")
+                with session.start_transaction():
+                    things.insert_one({"_id": n}, session=session)
+                assert things.find_one(n) == {"_id": n}
+            assert things.distinct("_id") == list(range(40))

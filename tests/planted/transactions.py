@@ -118,10 +118,11 @@ FAULTS: tuple[Fault, ...] = (
     _by_seeds("a commit's time may lie before a vote's", TWO_PHASES, "max(votes)", "min(votes)"),
     _by_seeds(
         "a decision is told before it is committed", TWO_PHASES,
-        "            self.end_phase(decision=decision)\n",
-        '            self.document = {**self.document, "decision": decision}\n'
+        '            self.end_phase(decision={"commit',
+        '            self.document = dict(self.document, '
+        'decision={"commitTimestamp": max(votes)})\n'
         "            await self.decide()\n"
-        "            self.end_phase(decision=decision)\n",
+        '            self.end_phase(decision={"commit',
     ),
     _by_seeds(
         "the outcome is not kept in the session's record", PREPARED,

@@ -35,10 +35,12 @@ OFTEN = (
     "durable.replace_file fsync_dir /1",
     "journal._append_synced fdatasync journal",
     "journal.work fsync_dir journal/2",
-    "recovery.refresh fdatasync journal",
     "recovery.secure fsync_dir journal/2",
 )
-RARE = ("recovery.secure fdatasync journal", "recovery.secure fsync_dir /1")
+RARE = (
+    "recovery.refresh fdatasync journal", "recovery.secure fdatasync journal",
+    "recovery.secure fsync_dir /1",
+)
 
 
 def site(operation: str, path: str) -> str:

@@ -19,7 +19,7 @@ from psdb_base.errors import MongoError
 from psdb_store.engine import Engine, StoreOptions
 from psdb_world.ports import World
 from psdb_world.real import RealDisk, real_world
-from psdb_world.worker import QUICK_RUN, QUICK_SECONDS
+from psdb_world.worker import QUICK_RUN, QUICK_SECONDS, Worker
 from store_kit import by_id, check_consistent, put
 
 OPTIONS = StoreOptions(background=False)
@@ -150,6 +150,15 @@ def test_a_lone_writer_syncs_without_a_turn_of_the_loop(tmp_path: Path) -> None:
         await reopened.close()
 
     real_run(body)
+
+
+@pytest.mark.parametrize(("late", "quick"), [([2], True), ([2, 2, 2], False), ([9], False)])
+def test_little_is_forgiven_after_a_long_run(late: list[int], quick: bool) -> None:
+    worker = Worker("t")
+    worker.stop(5)
+    for times in [0] * 100 + late:
+        worker._took(times * QUICK_SECONDS)
+    assert (worker.quick_run >= QUICK_RUN) == quick
 
 
 def test_a_disk_is_quick_after_a_run_of_quick_work(tmp_path: Path) -> None:
