@@ -177,7 +177,7 @@ class Coordinator:
         self, changes: Iterable[tuple[str, Document]], removed: Iterable[tuple[str, Any]]
     ) -> None:
         engine = self.member.engine
-        with engine.unit() as unit:
+        with engine.unit(unsharded=engine.collection("config", self.kind.collection)) as unit:
             for name, identifier in removed:
                 collection = engine.collection("config", name)
                 if collection is not None:

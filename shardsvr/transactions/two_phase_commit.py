@@ -20,7 +20,7 @@ follows it in the same log, and is not committed without it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from bson.int64 import Int64
@@ -31,6 +31,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.labels import RETRYABLE_CODES
 from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.sharding.primary_only import retrieve_error
 from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
@@ -49,38 +50,55 @@ class TwoPhaseCommit(Coordinator):
     once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
     """
 
+    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
+        super().__init__(member, kind, document, is_new=is_new)
+        self._session = lsid, number = _key(document)
+        self._fields = {"lsid": lsid.document, "txnNumber": Int64(number), "autocommit": False}
+        name, rows = member.shard_name, document["participants"]
+        self._own: list[Document] = [row for row in rows if row["shard"] == name]
+        self._others: list[Document] = [row for row in rows if row["shard"] != name]
+
     @property
     def ns(self) -> str:
         """What `currentOp` shows: it is about no collection."""
         return "admin.$cmd"
-
-    @property
-    def _participants(self) -> list[Document]:
-        """The others first: they work while this shard does."""
-        rows: list[Document] = self.document["participants"]
-        return sorted(rows, key=self._is_here)
 
     async def run(self) -> None:
         """Carry it out; whoever asks later finds the outcome in the session's record."""
         try:
             await super().run()
         finally:
-            self.member.transactions.committing.pop(_key(self.document), None)
+            self.member.transactions.committing.pop(self._session, None)
 
-    def _is_free(self) -> bool:
-        """Tell whether this shard's part has nothing to wait for; else it is asked as all are."""
+    async def _with_all(
+        self, ask: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
+    ) -> list[T]:
+        """Ask the others, and do this shard's part meanwhile.
+
+        Where that has something to wait for, or `here` returns None, it is asked as all are.
+        """
         member = self.member
-        return not member.fsync_lock.locks and _key(self.document)[0] not in member.steps.turns
 
-    def _is_here(self, participant: Document) -> bool:
-        return bool(participant["shard"] == self.member.shard_name)
+        async def own_part(row: Document) -> T:
+            is_free = not member.fsync_lock.locks and self._session[0] not in member.steps.turns
+            answer = here() if is_free else None
+            return await ask(row) if answer is None else answer
+
+        loop = asyncio.get_running_loop()
+        own = [loop.create_task(own_part(row)) for row in self._own]
+        try:
+            answers = await _together([ask(row) for row in self._others])
+            return answers + [await task for task in own]
+        finally:
+            for task in own:
+                if not task.cancel():
+                    retrieve_error(task)
 
     async def prepare(self) -> None:
         """Have everybody vote."""
-        seconds = self.member.parameters["transactionLifetimeLimitSeconds"]
         try:
-            async with asyncio.timeout(seconds):
-                votes = await _together(map(self._vote, self._participants))
+            async with asyncio.timeout(self.member.parameters["transactionLifetimeLimitSeconds"]):
+                votes = await self._with_all(self._vote, self._vote_here)
         except TimeoutError:
             self._abort(MongoError(Code.EXCEEDED_TIME_LIMIT, "a participant did not vote in time"))
         except MongoError as error:
@@ -88,12 +106,14 @@ class TwoPhaseCommit(Coordinator):
         else:
             self.end_phase(decision={"commitTimestamp": max(votes)})
 
+    def _vote_here(self) -> Timestamp | None:
+        lsid, number = self._session
+        part = self.member.transactions.latest.get(lsid)
+        if part is None or part.number != number or part.work.made:
+            return None
+        return time_of(part.work.prepare_now("commitTransaction", lsid, number).at)
+
     async def _vote(self, participant: Document) -> Timestamp:
-        if self._is_here(participant) and self._is_free():
-            lsid, number = _key(self.document)
-            part = self.member.transactions.latest.get(lsid)
-            if part is not None and part.number == number and part.is_open and not part.work.made:
-                return time_of(part.work.prepare_now("commitTransaction", lsid, number).at)
         while True:
             try:
                 reply = await self._ask(participant, _PREPARE)
@@ -125,27 +145,22 @@ class TwoPhaseCommit(Coordinator):
             ))
         else:
             command["commitTimestamp"] = time
-        await _together(self._announce(row, command) for row in self._participants)
+        await self._with_all(lambda row: self._ask(row, command), lambda: self._commit_here(time))
+        await self.settled()
         self.tell({})
         # The documents of all that end within a moment go with one sync.
         await asyncio.sleep(-self.member.world.clock.monotonic() % _PAUSE_SECONDS)
 
-    async def _announce(self, participant: Document, command: Document) -> None:
-        engine, time = self.member.engine, command.get("commitTimestamp")
-        own = engine.state.prepared.get(*_key(self.document))
-        if own is None or time is None or not (self._is_here(participant) and self._is_free()):
-            await self._ask(participant, command)
-        else:
-            engine.transactions.commit_prepared(own, time, "commitTransaction")
-            await self.settled()
+    def _commit_here(self, time: Timestamp | None) -> Document | None:
+        engine = self.member.engine
+        own = engine.state.prepared.get(*self._session)
+        if own is None or time is None:
+            return None
+        engine.transactions.commit_prepared(own, time, "commitTransaction")
+        return {}
 
     async def _ask(self, participant: Document, command: Document) -> Document:
-        identifier = self.document["_id"]
-        command = {
-            **command, "lsid": SessionId.read(identifier["lsid"]).document,
-            "txnNumber": Int64(identifier["txnNumber"]), "autocommit": False,
-        }
-        return await self.member.sharding.hand_over(participant["host"], command)
+        return await self.member.sharding.hand_over(participant["host"], command | self._fields)
 
 
 TWO_PHASE_COMMIT = Kind(
@@ -185,8 +200,10 @@ def take_up(member: Member) -> None:
     }
 
 
-async def _together(works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def _together(works: list[Coroutine[Any, Any, T]]) -> list[T]:
     """Do all at once; the first error ends the others."""
+    if len(works) == 1:
+        return [await works[0]]
     tasks = [asyncio.get_running_loop().create_task(work) for work in works]
     try:
         return await asyncio.gather(*tasks)
