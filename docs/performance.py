@@ -51,7 +51,8 @@ TRANSACTIONS: Final = """
 ## Transactions
 
 `.venv/bin/python bench/transactions.py`: one pymongo client inserts a document, and inserts within
-a transaction: one document on one shard, or one into each of two.
+a transaction: one document on one shard, or one into each of two. This is the middle one of seven
+runs; the ratio over two shards varies by 0.3 either way.
 """
 STORAGE: Final = """
 ## More documents than memory
