@@ -198,13 +198,17 @@ class Operation:
         Raises what `check` does; the future goes on then.
         """
         try:
-            while not done.done():
+            while True:
                 left = self.remaining_seconds()
                 patience = _CHECK_SECONDS if left is None else min(_CHECK_SECONDS, max(left, 0.001))
-                await asyncio.wait((done,), timeout=patience)
-                if not done.done():
+                try:
+                    # Not `asyncio.wait_for`, whose frame has the future in a variable.
+                    async with asyncio.timeout(patience):
+                        return await asyncio.shield(done)
+                except TimeoutError:
+                    if done.done():
+                        return done.result()
                     self.check()
-            return done.result()
         finally:
             if not done.done():
                 done.add_done_callback(_hear)
