@@ -18,7 +18,7 @@ from typing import Any
 
 from pymongo.errors import AutoReconnect, PyMongoError
 
-from cluster.up import Cluster, wait_until
+from cluster.up import Client, Cluster, wait_until
 
 WRITERS = 8
 SOCKET_MS = 2000
@@ -54,6 +54,7 @@ class Workload:
         self.written = [Written() for _ in range(WRITERS)]
         self.errors: list[str] = []
         self.probes: list[float] = []
+        self._clients: list[Client] = []
         self._ending = threading.Event()
         self._threads = [
             *(threading.Thread(target=self._write, args=(number,)) for number in range(WRITERS)),
@@ -77,6 +78,7 @@ class Workload:
     def _write(self, number: int) -> None:
         mine = self.written[number]
         client = self.cluster.client(socketTimeoutMS=SOCKET_MS, serverSelectionTimeoutMS=20_000)
+        self._clients.append(client)
         database = client[DATABASE]
         turn = 0
         while not self._ending.is_set():
@@ -98,6 +100,7 @@ class Workload:
     def _probe(self) -> None:
         """Note when each of a stream of short operations succeeded."""
         client = self.cluster.client(socketTimeoutMS=PROBE_MS, serverSelectionTimeoutMS=20_000)
+        self._clients.append(client)
         while not self._ending.is_set():
             try:
                 client[DATABASE].probes.insert_one({})
@@ -105,6 +108,17 @@ class Workload:
                 continue
             self.probes.append(time.monotonic())
             time.sleep(0.01)
+
+    def knows(self, members: list[str]) -> bool:
+        """Tell whether all clients watch all members.
+
+        A driver looks for one that was away every 10 s. Until then it does not hear of its
+        election, and sends its retry to a frozen primary again.
+        """
+        return all(
+            len(client.topology_description.readable_servers) == len(members)
+            for client in self._clients
+        )
 
     def longest_gap(self, start: float, end: float) -> float:
         """Return the longest time without a successful probe between two moments."""
@@ -181,6 +195,8 @@ def play(cluster: Cluster, members: list[str], kinds: list[str]) -> list[Round]:
         for kind in kinds:
             wait_until("all members serve", lambda: cluster.all_serve(members), 60)
             _settle(work)
+            if FAULTS[kind] is stop_primary:
+                wait_until("the clients know all members", lambda: work.knows(members), 60)
             wait_until("no news of the topology", lambda: _is_quiet(cluster, members))
             before = len(work.errors)
             start = time.monotonic()
