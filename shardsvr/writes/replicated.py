@@ -49,8 +49,9 @@ async def execute(
         failed = error
     except WriteTimeoutError:
         return _unfinished(replica_set, request, concern, term)
+    has_proof = member.engine.log_end > log_end  # now: what comes later is not waited for
     failure = await settle(member, replica_set, concern, term, limit)
-    if failure is None and member.engine.log_end == log_end and _is_final(request.command.name):
+    if failure is None and not has_proof and _is_final(request.command.name):
         failure = await _confirm_office(replica_set, concern, limit)
     if failed is not None:
         raise failed if failure is None else _with_both(failed, failure)
