@@ -39,7 +39,7 @@ PEERS: Final = """
 
 `python bench/peers.py NAME=PORT …` with PyMongo 4.10: microseconds a call, and the requests a
 second of sixteen client processes that find and insert. mongo-java-server 1.47 has no log and no
-sessions, which spares the driver work too: it is about as fast as the null server.
+sessions, which spares the driver work too: its single requests take about the null server's time.
 """
 WRITERS: Final = """
 ## Many writers
