@@ -56,6 +56,7 @@ _CANNOT: Final = (
     SystemError,  # of binaries of subtype 255, by older PyMongos
 )
 """How the C codec refuses a document: `exact_codec` takes it, or words the error."""
+_PLACES: Final = [b"\x03%d\0" % place for place in range(1024)]
 _DOLLAR_NAME: Final = re.compile(rb"\$(?<=[\x01-\x13\x7f\xff]\$)")
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
 
@@ -148,13 +149,23 @@ def decode_many(raws: list[bytes], joined: bytes, depth_max: int) -> list[Docume
                 if len(raw) > NESTED_LEVEL_BYTES_MIN * depth_max:
                     check_depth(raw, depth_max)
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
-        if [_c_encode(doc, False, OPTIONS, False) for doc in docs] != raws:
+        if _c_encode({"": docs}, False, OPTIONS, False)[6:-1] != array_of(raws):
             return None
     except (MongoError, InvalidBSON, *_CANNOT):
         return None
     if b"$" in joined and any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))):
         return None
     return docs
+
+
+def array_of(raws: list[bytes]) -> bytes:
+    """Return the BSON array, with its length and end, of documents that are encoded."""
+    names = _PLACES[: len(raws)]
+    names += map(b"\x03%d\0".__mod__, range(len(names), len(raws)))
+    parts = [b"\0"] * (2 * len(raws) + 1)
+    parts[:-1:2], parts[1::2] = names, raws
+    body = b"".join(parts)
+    return (len(body) + 4).to_bytes(4, "little") + body
 
 
 def split(raws: bytes) -> Iterator[bytes]:

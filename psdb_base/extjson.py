@@ -209,12 +209,15 @@ def plain_lines(
     docs = bson_codec.decode_many(raws, joined, depth_max)
     if docs is None:
         return None
-    dumps = orjson.dumps
+    # JSON has no newline of its own, so one between the documents tells where to cut.
+    apart: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
+    apart[::2] = docs
     try:
-        lines = [b"%b" % dumps(doc, _hook, _OPTIONS) for doc in docs]
+        text = orjson.dumps(apart, _hook, _OPTIONS)
     except orjson.JSONEncodeError:
         return None
-    if b"null" in b"".join(lines):  # which is what orjson makes of NaN and infinity too
+    lines = text[1:-1].split(b",\n,") if docs else []
+    if b"null" in text:  # which is what orjson makes of NaN and infinity too
         for raw, doc, line in zip(raws, docs, lines, strict=True):
             if b"null" in line and not bson_codec.is_plain(raw, doc):
                 return None

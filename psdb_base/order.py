@@ -27,6 +27,7 @@ import math
 import struct
 from collections.abc import Callable, Mapping
 from itertools import repeat
+from operator import neg
 from typing import Any, Final, Protocol
 
 from bson.binary import Binary
@@ -154,6 +155,13 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
     elif kind is str and collation is None and "\0" not in value:
         return b"%b%b\0\0" % (_STRING, value.encode())
     return _KEYS[kind](value, collation)
+
+
+def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
+    """Return the keys of many values; those of positive integers take no call of Python."""
+    if set(map(type, values)) == {int} and min(values) > 0 and max(values) <= _EXACT_INT:
+        return list(map(_pack_number, repeat(_NUMBER_BYTE), map(neg, values)))
+    return [key(value, collation) for value in values]
 
 
 def descending(key: bytes) -> bytes:

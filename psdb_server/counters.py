@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import Final
 
 from bson.int64 import Int64
@@ -37,11 +37,12 @@ class Counters:
     """
 
     def __init__(self) -> None:
-        self.begun: Counter[str] = Counter()
+        # To add to a `Counter` takes three times as long, and every request does.
+        self.begun: defaultdict[str, int] = defaultdict(int)
         self.failed: Counter[str] = Counter()
-        self.micros: Counter[str] = Counter()
-        self.statements: Counter[str] = Counter()
-        self.documents: Counter[str] = Counter()
+        self.micros: defaultdict[str, int] = defaultdict(int)
+        self.statements: defaultdict[str, int] = defaultdict(int)
+        self.documents: defaultdict[str, int] = defaultdict(int)
         self.errors: Counter[int] = Counter()
         self.keys = self.docs = self.express = 0
         self.busy = (0.0, 0.0, 0.0)
@@ -58,15 +59,15 @@ class Counters:
 
     def operations(self) -> Document:
         """Return the `opcounters`."""
-        queries = sum(self.begun[name] for name in _QUERIES)
-        counted = queries + sum(self.begun[name] for name in (*_BY_STATEMENT, "getMore"))
+        queries = sum(self.begun.get(name, 0) for name in _QUERIES)
+        counted = queries + sum(self.begun.get(name, 0) for name in (*_BY_STATEMENT, "getMore"))
         return {
             "insert": Int64(self.statements["insert"]),
             "query": Int64(queries),
             "update": Int64(self.statements["update"]),
             "delete": Int64(self.statements["delete"]),
-            "getmore": Int64(self.begun["getMore"]),
-            "command": Int64(self.begun.total() - counted),
+            "getmore": Int64(self.begun.get("getMore", 0)),
+            "command": Int64(sum(self.begun.values()) - counted),
         }
 
     def latencies(self) -> Document:
@@ -75,7 +76,7 @@ class Counters:
         for name, micros in self.micros.items():
             row = rows[kind_of(name)]
             row[0] += micros
-            row[1] += self.begun[name]
+            row[1] += self.begun.get(name, 0)
         return {
             kind: {"latency": Int64(latency), "ops": Int64(count)}
             for kind, (latency, count) in rows.items()

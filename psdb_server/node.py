@@ -85,6 +85,7 @@ class Node:
         parameters: What `getParameter` and `setParameter` see.
         options: Parsed command line, as `getCmdLineOpts` shows it.
         slow_ms: Operations that take at least this many milliseconds are logged.
+        logs_all: Its verbosity has every operation logged.
         sample_rate: Which share of the slow ones is.
         asks_users: Commands are for users who may run them (`--auth`).
         accounts: Where it finds users.
@@ -109,6 +110,7 @@ class Node:
         self.parameters = Parameters(settings_at_start(options))
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)
+        self.logs_all = self.log.wants(1)
         self.operations = Operations(world.clock)
         self.cursors = Cursors(world.clock, world.random)
         self.sessions = LogicalSessions(world.clock, self.parameters["maxSessions"])
@@ -132,7 +134,6 @@ class Node:
         self.proofs = TimeProofs(world)
         self._login_secret = b""
         self.refusals_logged_again = 0.0
-        self._times: tuple[Timestamp | None, Timestamp | None, bytes] = (None, None, b"")
         self._known = KnownBodies()
         self._tasks: list[asyncio.Task[None]] = []
         self.compose(Road())
@@ -231,7 +232,7 @@ class Node:
         return False
 
     def _pong(self, known: Precedent, _connection: Connection) -> bytes | None:
-        if self.slow_ms <= 0 or self.log.wants(1) or self.watches_requests:
+        if self.slow_ms <= 0 or self.logs_all or self.watches_requests:
             return None
         if not self.sessions.renew(known.lsid):
             return None
@@ -397,6 +398,7 @@ class Node:
         """Honour a parameter that was set, where that takes more than to look at it."""
         if name in (LOG_LEVEL, COMPONENTS):
             verbosity.apply(self.parameters[COMPONENTS], self.world.log)
+            self.logs_all = self.log.wants(1)
         if name == "quiet" and self.server is not None:
             self.server.quiet = self.parameters[name]
         if name in _MODES and self.world.tls is not None:
@@ -502,17 +504,12 @@ class Node:
 
     def reply_times(self, op: Operation | None = None) -> bytes:
         """Return `$clusterTime` and `operationTime` for the reply of an operation."""
-        now, operation_time = self.clock.now, self.operation_time(op)
-        # While nothing is written the two stay the same objects, and so do the bytes.
-        last_now, last_time, elements = self._times
-        if now is not last_now or operation_time is not last_time:
-            elements = replies.time_elements(now, operation_time, self.proofs.prove(now))
-            self._times = now, operation_time, elements
-        return elements
+        now = self.clock.number
+        return replies.time_elements(now, self.operation_time(op), self.proofs.prove(now))
 
-    def operation_time(self, op: Operation | None) -> Timestamp | None:  # noqa: ARG002
+    def operation_time(self, op: Operation | None) -> int:  # noqa: ARG002
         """Time of the last operation that this node's reply rests on; a role knows it."""
-        return self.clock.now
+        return self.clock.number
 
     def check_database(self, name: str) -> None:
         """Raise 73 where a command names a database that cannot be; a role knows what is there."""

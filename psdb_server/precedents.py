@@ -22,7 +22,7 @@ from psdb_base.errors import MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.generic import Generic
-from psdb_server.replies import OK_ELEMENT
+from psdb_server.replies import OK_ELEMENT, close_body
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 from psdb_wire.states import Peer
@@ -84,6 +84,7 @@ class Precedent:
         varying: The names of those in its bytes, in order.
         elements, statement, lsid, txn_number, request_id: Of the latest request: those fields, and
             the one document of its sequence, both unchecked.
+        raw: Its whole message.
         after: Its `afterClusterTime`, as a number.
         lane: What answers; None until the node has been asked for one, and when it has closed.
 
@@ -92,8 +93,8 @@ class Precedent:
     __slots__ = (
         "_after", "_constants", "_is_of_server", "_number", "_sequence", "_session", "_tail",
         "_tail_bytes", "_time", "account", "after", "body", "db", "elements", "generic", "head",
-        "lane", "lsid", "name", "node", "ns", "request_id", "statement", "target", "txn_number",
-        "varying",
+        "lane", "lsid", "name", "node", "ns", "raw", "request_id", "statement", "target",
+        "txn_number", "varying",
     )
 
     def __init__(
@@ -120,7 +121,7 @@ class Precedent:
         self.head = raw[4 : first[3]]
         self._sequence = message.sequences[0][0].encode() + b"\0" if message.sequences else b""
         self._cut_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
-        self.elements = self.statement = b""
+        self.raw = self.elements = self.statement = b""
         self.request_id = 0
         self.after: int | None = None
         self._is_of_server = connection.kind is Peer.SERVER
@@ -190,11 +191,17 @@ class Precedent:
         if self.name == "find" and self.varying:  # other options may stand behind its filter
             if not raw.startswith(_SIZE.pack(end - start - _FILTER_AT), start + _FILTER_AT):
                 return False
-        self.elements = raw[start:end]
+        self.raw, self.elements = raw, raw[start:end]
         if self._number:
             self.txn_number = number = parts[self._number]
             return bool(number >= 0)
         return True
+
+    def only_element(self) -> bytes | None:
+        """Return the only statement of a write that has an array of them in its body."""
+        opening = b"\x04%b\0" % self.varying[0].encode()
+        raw = self.elements[len(opening) + len(b"size\x030\0") : -1]
+        return raw if self.elements == opening + close_body(b"\x030\0" + raw) else None
 
     @property
     def read_concern(self) -> Document:

@@ -1,7 +1,7 @@
 """Replies: the one place where results and errors become reply documents.
 
 A reply's body is built as BSON elements, so that documents read from the store are slices of
-the answer and are never encoded again. `array_elements` numbers raw documents as an array.
+the answer and are never encoded again.
 """
 
 from __future__ import annotations
@@ -9,13 +9,12 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError, without_frames
 from psdb_base.values import Document
-from psdb_server.access.time_proofs import NO_PROOF, Proof
+from psdb_server.access.time_proofs import Proof
 from psdb_wire.frames import BODY_AT, OP_MSG
 
 OK_ELEMENT: Final = b"\x01ok\x00" + struct.pack("<d", 1.0)
@@ -24,19 +23,8 @@ _HEAD = struct.Struct("<iiii5xi")
 _INT32 = struct.Struct("<i")
 _INT64 = struct.Struct("<q")
 _TIMESTAMP = struct.Struct("<II")
-_ARRAY_PREFIXES: Final = [b"\x03%d\x00" % index for index in range(1024)]
-
-
-def array_elements(documents: list[bytes]) -> bytes:
-    """Return the content of a BSON array (with length and end) of these raw documents."""
-    count = len(documents)
-    parts: list[bytes] = []
-    prefixes = _ARRAY_PREFIXES
-    for index in range(count):
-        parts.append(prefixes[index] if index < 1024 else b"\x03%d\x00" % index)
-        parts.append(documents[index])
-    body = b"".join(parts)
-    return _INT32.pack(len(body) + 5) + body + b"\x00"
+_BEFORE_TIME: Final = b"\x03$clusterTime\0\x58\0\0\0\x11clusterTime\0"
+_TIMES: Final = struct.Struct("<31sQ26s20s7sQ17sQ")
 
 
 def cursor_elements(
@@ -60,7 +48,7 @@ def cursor_elements(
     name = ns.encode()
     body = b"".join(
         (
-            b"\x04", batch_name, b"\x00", array_elements(batch),
+            b"\x04", batch_name, b"\x00", bson_codec.array_of(batch),
             b"\x08partialResultsReturned\x00\x01" if partial else b"",
             b"\x12id\x00", _INT64.pack(cursor_id),
             b"\x02ns\x00", _INT32.pack(len(name) + 1), name, b"\x00",
@@ -101,22 +89,12 @@ def read_cursor(reply_body: bytes) -> tuple[int, str] | None:
     return cursor_id, reply_body[at + 8 : at + 7 + size].decode()
 
 
-def time_elements(
-    cluster_time: Timestamp, operation_time: Timestamp | None, proof: Proof = NO_PROOF
-) -> bytes:
-    """Return the `$clusterTime` and `operationTime` elements of a reply."""
-    raw = (cluster_time.time << 32 | cluster_time.inc).to_bytes(8, "little")
-    # `clusterTime` is the first field of the first subdocument: its value's place is fixed.
-    template = _CLUSTER_TIME_SIGNED
-    if proof is not NO_PROOF:
-        number = proof[1].to_bytes(8, "little")
-        template = template[:_HASH_AT] + proof[0] + _KEY_ID + number + _ENDS
-    gossip = template[:_TIME_AT] + raw + template[_TIME_AT + 8 :]
-    if operation_time is None:
-        return gossip
-    if operation_time is not cluster_time:
-        raw = (operation_time.time << 32 | operation_time.inc).to_bytes(8, "little")
-    return gossip + b"\x11operationTime\x00" + raw
+def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes:
+    """Return the `$clusterTime` and `operationTime` elements of a reply, of times as numbers."""
+    return _TIMES.pack(
+        _BEFORE_TIME, cluster_time, b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0", proof[0],
+        b"\x12keyId\0", proof[1], b"\0\0\x11operationTime\0", operation_time,
+    )
 
 
 def read_cluster_time(raw: bytes) -> int:
@@ -124,28 +102,11 @@ def read_cluster_time(raw: bytes) -> int:
 
     The number holds seconds and increment in 32 bits each, so that times compare as numbers.
     """
-    start = len(raw) - len(_CLUSTER_TIME_SIGNED) - _OPERATION_TIME_BYTES - 1
-    if start < 0 or raw[start : start + _TIME_AT] != _CLUSTER_TIME_SIGNED[:_TIME_AT]:
+    start = len(raw) - _TIMES.size - 1
+    if start < 0 or not raw.startswith(_BEFORE_TIME, start):
         return 0
-    return int.from_bytes(raw[start + _TIME_AT : start + _TIME_AT + 8], "little")
-
-
-_OPERATION_TIME_BYTES: Final = len(b"\x11operationTime\x00") + 8
-
-
-def _signed_template() -> bytes:
-    signature = {"hash": b"\0" * 20, "keyId": Int64(0)}
-    raw = bson_codec.encode(
-        {"$clusterTime": {"clusterTime": Timestamp(0, 0), "signature": signature}}
-    )
-    return raw[4:-1]
-
-
-_CLUSTER_TIME_SIGNED: Final = _signed_template()
-_KEY_ID: Final = b"\x12keyId\x00"
-_ENDS: Final = b"\x00\x00"
-_HASH_AT: Final = _CLUSTER_TIME_SIGNED.index(_KEY_ID) - 20
-_TIME_AT: Final = _CLUSTER_TIME_SIGNED.index(b"\x11clusterTime\x00") + len(b"\x11clusterTime\x00")
+    time: int = _TIMES.unpack_from(raw, start)[1]
+    return time
 
 
 def success(request_id: int, elements: bytes, times: bytes) -> bytes:

@@ -320,17 +320,18 @@ class Engine:
         Raises MongoError 239 when history does not go back that far.
         """
         if time is None:
-            return self.versions.open_view(number_of(self.state.last_time))
+            return self.versions.open_view(self.state.last_at)
         return self.versions.open_view(number_of(time))
 
     def keep_log(self, size_bytes: int | None, retention_ms: int | None) -> None:
         """Change how much of the log is kept for readers; None leaves a setting as it is."""
         options = self.options
-        self.options = self.journal.options = replace(
+        self.options = replace(
             options,
             oplog_bytes=options.oplog_bytes if size_bytes is None else size_bytes,
             oplog_retention_ms=options.oplog_retention_ms if retention_ms is None else retention_ms,
         )
+        self.journal.configure(self.options)
 
     def keep_history(self, history_ms: int) -> None:
         """Change for how long what is superseded from now on is kept for views at a past time."""

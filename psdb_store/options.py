@@ -25,6 +25,8 @@ class StoreOptions(Struct, frozen=True):
         checkpoint_log_bytes: A checkpoint begins when the log grew by this since the last.
         checkpoint_seconds: And after this time, if anything was written.
         quiet_seconds: After this much quiet the durable index is noted in the journal.
+        pad_after_writes: After so many writes without such quiet, small ones go over blanks.
+        pad_bytes: So many blanks are written at a time.
         slice_documents: Long work gives the loop a turn after this many documents.
         compact_garbage_bytes: No data file with less garbage than this is compacted.
         uncommitted_bytes: `room()` waits while more log than this is not committed.
@@ -48,6 +50,8 @@ class StoreOptions(Struct, frozen=True):
     checkpoint_log_bytes: int = 64 * 1024 * 1024
     checkpoint_seconds: float = 60.0
     quiet_seconds: float = 0.1
+    pad_after_writes: int = 16
+    pad_bytes: int = 64 * 1024
     slice_documents: int = YIELD_DOCUMENTS
     compact_garbage_bytes: int = 1024 * 1024
     uncommitted_bytes: int = 256 * 1024 * 1024

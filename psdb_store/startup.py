@@ -26,7 +26,7 @@ from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_store.records.cold import Cold
 from psdb_store.state_machine import StateMachine
-from psdb_world.hybrid_clock import HybridClock, number_of
+from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 
@@ -90,7 +90,7 @@ async def _load(
 ) -> SessionFile:
     """Make the collections and sessions that the manifest names, and read their files."""
     await load_collections(
-        world, cold, state.catalogue, manifest["collections"], options, number_of(state.last_time)
+        world, cold, state.catalogue, manifest["collections"], options, state.last_at
     )
     session_file = SessionFile()
     for row in manifest["sessions"]:

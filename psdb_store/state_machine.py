@@ -20,7 +20,7 @@ from psdb_store.records.catalogue import Catalogue
 from psdb_store.records.sessions import SessionTable
 from psdb_store.records.versions import TailEntry, Versions
 from psdb_store.transactions.prepared import PreparedTransactions
-from psdb_world.hybrid_clock import HybridClock
+from psdb_world.hybrid_clock import HybridClock, number_of, time_of
 
 
 class StateMachine:
@@ -36,7 +36,7 @@ class StateMachine:
         memberships: Log index and document of the replica set's configurations in the log, oldest
             first; the first is the one in effect at the commit index.
         catalogue_index: Index of the last catalogue entry that is applied.
-        last_time: Cluster time of the last entry applied.
+        last_at: Cluster time of the last entry applied, as a number.
         last_wall: Its wall time in milliseconds.
         undone: How many entries were undone since the start.
 
@@ -55,11 +55,16 @@ class StateMachine:
         self.waiters = CommitWaiters()
         self.memberships: list[tuple[int, Document]] = []
         self.catalogue_index = 0
-        self.last_time = Timestamp(0, 0)
+        self.last_at = 0
         self.last_wall = time.time * 1000
         self.undone = 0
         self._note_time(time)
         self.versions.begin(position.index, self.last_time, self.last_wall)
+
+    @property
+    def last_time(self) -> Timestamp:
+        """`last_at` as a timestamp."""
+        return time_of(self.last_at)
 
     def take_in(self, line: bytes) -> None:
         """Keep an entry of the journal that is not applied yet."""
@@ -95,8 +100,8 @@ class StateMachine:
         self.last_wall = entry.wall
 
     def _note_time(self, time: Timestamp) -> None:
-        if time > self.last_time:
-            self.last_time = time
+        if number_of(time) > self.last_at:
+            self.last_at = number_of(time)
             self._clock.restore(time)
 
     def commit_to(self, index: int) -> None:

@@ -10,23 +10,22 @@ from collections.abc import Iterable
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from psdb_base import order
 from psdb_base.bson_codec import decode, encode, is_plain
 from psdb_base.diff import Along
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import document_line
-from psdb_base.order import key
 from psdb_base.session_id import SessionId
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import refusal
-from psdb_store.indexes.builds import keys_or_none, lenient_keys
-from psdb_store.indexes.index import Index, duplicate_key_error
-from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.indexes.builds import keys_or_none
+from psdb_store.indexes.index import duplicate_key_error
+from psdb_store.indexes.upkeep import enter_all, plan_change, plan_keys, takes_batches
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.records.sessions import pack_statements
 from psdb_store.records.versions import Applied, undo_effects
 
@@ -88,7 +87,9 @@ class WriteUnit:
             for index, keys, _ in planned or ():
                 claims.check_keys(index, keys, self._by)
         line = line or document_line(raw, doc)
-        record = Record(rid, raw, self._at, plain=not line.startswith(EXACT_PREFIX))
+        record = Record(rid, raw, self._at)
+        if line.startswith(EXACT_PREFIX):
+            record.doc = NOT_PLAIN
         c.put(record, id_key, line)
         if planned is not None:
             for index, keys, paths in planned:
@@ -109,7 +110,7 @@ class WriteUnit:
     ) -> bool:
         """Insert plain documents, given with their JSON: all, or none when `insert` refuses one."""
         self._check(c)
-        if c.secondary or c.options or c.claims is not None or self._shard_key(c) is not None:
+        if c.options or c.claims is not None or not all(map(takes_batches, c.secondary)):
             mark = self.savepoint()
             try:
                 for raw, doc, line in zip(raws, docs, lines, strict=True):
@@ -119,14 +120,31 @@ class WriteUnit:
                 return False
             return True
         rids = list(range(c.next_rid, c.next_rid + len(raws)))
-        ids = dict(zip([key(doc["_id"]) for doc in docs], rids, strict=True))
+        ids = dict(zip(order.keys([doc["_id"] for doc in docs]), rids, strict=True))
         if len(ids) < len(rids) or not c.ids.keys().isdisjoint(ids):
+            return False
+        try:
+            said = self._said_of_all(c, rids, docs, lines)
+        except MongoError:
+            return False
+        if not enter_all(c.secondary, rids, docs):
             return False
         records = list(map(Record, rids, raws, repeat(self._at)))
         c.extend(ids, records, lines, sum(map(len, raws)))
         self._applied += zip(repeat(c), records, repeat(None))
-        self._effects += map(b'%b%d,"o":%b}'.__mod__, zip(repeat(c.log_insert), rids, lines))
+        self._effects += said
         return True
+
+    def _said_of_all(
+        self, c: Collection, rids: list[int], docs: list[Document], lines: list[bytes]
+    ) -> list[bytes]:
+        pattern = self._shard_key(c)
+        if pattern is None or self._writer.entry_format == 1:
+            return list(map(b'%b%d,"o":%b}'.__mod__, zip(repeat(c.log_insert), rids, lines)))
+        return [
+            effects.inserted(c, rid, line, pattern, doc, upsert=False)
+            for rid, doc, line in zip(rids, docs, lines, strict=True)
+        ]
 
     def update(
         self,
@@ -177,7 +195,7 @@ class WriteUnit:
                 effect = effects.with_image(effect, record.raw, old_doc)
         # What plain changes make of a plain document is plain.
         plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
-        new = Record(rid, raw, self._at, record, plain=plain)
+        new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
         c.replace(new, record)
         if planned is not None:
             for index, removed, added, paths in planned:
@@ -212,7 +230,7 @@ class WriteUnit:
     def put(self, c: Collection, doc: Document) -> None:
         """Insert a document, or make it the one with its `_id`; no effect if it is there so."""
         raw = encode(doc)
-        record = c.by_id(key(doc["_id"], c.collation))
+        record = c.by_id(order.key(doc["_id"], c.collation))
         if record is None:
             self.insert(c, raw)
         elif record.raw != raw:
@@ -220,7 +238,7 @@ class WriteUnit:
 
     def remove(self, c: Collection, identifier: Any) -> None:
         """Delete the document with this `_id`, if there is one."""
-        record = c.by_id(key(identifier, c.collation))
+        record = c.by_id(order.key(identifier, c.collation))
         if record is not None:
             self.delete(c, record)
 
@@ -306,13 +324,8 @@ class WriteUnit:
         self._close()
         return index
 
-    def commit_statement(
-        self, lsid: SessionId | None, txn_number: int | None, result: bytes
-    ) -> None:
-        """Commit the effects of a command's only statement, whose result is given as BSON."""
-        session = None
-        if lsid is not None and txn_number is not None:
-            session = SessionPart(lsid, txn_number, [(0, 0, result)])
+    def commit_statement(self, session: SessionPart | None) -> None:
+        """Commit the effects of a command's only statement."""
         self._writer.append_write(self._at, self._effects, self._applied, session, None, self._by)
         self._open = self._writer.unit_open = False
 
@@ -335,51 +348,22 @@ class WriteUnit:
         self.abort()
 
 
-def plan_keys(
-    c: Collection, doc: Document, rid: int
-) -> list[tuple[Index, list[bytes], MultikeyPaths | None]]:
-    """Compute a new document's keys in every index, and check that it may have them."""
-    planned = []
-    for index in c.secondary:
-        if not index.ready:
-            planned.append((index, *lenient_keys(index, doc, rid)))
-            continue
-        keys, paths = index.keys_and_paths(doc)
-        refused = refusal(index, doc, paths)
-        if refused is not None:
-            raise refused
-        if index.unique or index.prepare_unique:
-            taken = index.conflict(keys, rid)
-            if taken is not None:
-                raise duplicate_key_error(c.ns, index, doc, taken)
-        planned.append((index, keys, paths))
-    return planned
+def insert_alone(
+    writer: LogWriter, at: int, c: Collection, raw: bytes, id_key: bytes, line: bytes,
+    session: SessionPart | None,
+) -> bool:
+    """Do what a unit of one `insert` of a plain document does to an unsharded collection.
 
-
-def plan_change(
-    c: Collection, old_doc: Document, doc: Document, rid: int
-) -> list[tuple[Index, list[bytes], list[bytes], MultikeyPaths | None]]:
-    """Compute which keys of every index go and come when a document changes."""
-    planned = []
-    for index in c.secondary:
-        if not index.ready:
-            old_keys = keys_or_none(index, old_doc)
-            keys, paths = lenient_keys(index, doc, rid)
-        elif index.is_untouched(old_doc, doc):
-            continue
-        else:
-            old_keys, old_paths = index.keys_and_paths(old_doc)
-            keys, paths = index.keys_and_paths(doc)
-            refused = refusal(index, doc, paths)
-            if refused is not None and refusal(index, old_doc, old_paths) is None:
-                raise refused
-        if keys == old_keys:
-            continue
-        before, now = frozenset(old_keys), frozenset(keys)
-        added = [one for one in keys if one not in before]
-        if index.ready and (index.unique or index.prepare_unique):
-            taken = index.conflict(added, rid)
-            if taken is not None:
-                raise duplicate_key_error(c.ns, index, doc, taken)
-        planned.append((index, [one for one in old_keys if one not in now], added, paths))
-    return planned
+    Where only the `_id` could refuse it nothing has to be kept for an abort. False, with nothing
+    done, for all else.
+    """
+    if (
+        c.secondary or c.options or c.claims is not None or c.busy is not None or c.dropped
+        or id_key in c.ids or writer.refusal is not None
+    ):
+        return False
+    record = Record(c.next_rid, raw, at)
+    effect = b'%b%d,"o":%b}' % (c.log_insert, record.rid, line)
+    writer.append_write(at, [effect], [(c, record, None)], session, None, "insert")
+    c.put(record, id_key, line)
+    return True

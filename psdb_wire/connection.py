@@ -42,10 +42,14 @@ class Connection:
         precedents, unprecedented: Its commands that others may follow, and how many followed none.
         shortcut: Is offered each message as it came. It may answer an OP_MSG without flags.
         certificate: What the client has shown, once it was checked; None without one.
+        is_balanced: It has come to a port that routers share: the client's next may reach another.
+        on_lost: Called when it is gone.
 
     """
 
     certificate: Certificate | None = None
+    is_balanced = False
+    on_lost: Callable[[], None] | None = None
     challenge = b""
     own_address = ""
     account: Any = None

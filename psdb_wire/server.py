@@ -205,6 +205,8 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self._stepper is not None:
             self._stepper.cancel()
         self._server.forget(self)
+        if self.on_lost is not None:
+            self.on_lost()
 
     def pause_writing(self) -> None:
         """Start no other message until the client has taken its replies."""
@@ -471,9 +473,11 @@ class Server:
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
         return self._last_request_id
 
-    async def listen(self, host: str, port: int) -> int:
+    async def listen(self, host: str, port: int, *, shared: bool = False) -> int:
         """Accept connections at an address; return the port bound. OSError when it cannot be."""
-        listener = await self._network.listen(host, port, self._accept)
+        listener = await self._network.listen(
+            host, port, self._accept_balanced if shared else self._accept, shared=shared
+        )
         self._listeners.append(listener)
         return listener.port
 
@@ -500,6 +504,11 @@ class Server:
 
     def _accept(self) -> ServerConnection:
         return ServerConnection(self, self.next_connection_id())
+
+    def _accept_balanced(self) -> ServerConnection:
+        connection = self._accept()
+        connection.is_balanced = True
+        return connection
 
     def admit(self, connection: ServerConnection) -> bool:
         """Count a connection in; False when there are too many or the server is closing."""

@@ -201,10 +201,10 @@ class FaultyNetwork:
         self._faults = faults
 
     async def listen(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol]
+        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
         """Accept connections: whoever opens them has the faults."""
-        return await self._network.listen(host, port, factory)
+        return await self._network.listen(host, port, factory, shared=shared)
 
     async def connect(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *,
@@ -273,6 +273,7 @@ class _FaultyFile:
         self._faults = faults
         self._path = path
         self._sync = file.fdatasync
+        self.pad = file.pad
         self.truncate = file.truncate
         self.read_at = file.read_at
         self.size = file.size

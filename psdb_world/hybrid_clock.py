@@ -53,7 +53,8 @@ class HybridClock:
 
     def tick(self) -> Timestamp:
         """Advance and return a time greater than all that were given out or observed."""
-        return self.advance(self.next())
+        self.advance(self.next())
+        return self.now
 
     def next(self) -> int:
         """Return, as a number, the time that a tick would give; nothing changes.
@@ -62,27 +63,22 @@ class HybridClock:
             MongoError: ClusterTimeFailsRateLimiter (205) when the last representable time is used.
 
         """
-        wall = self._clock.now_ms() // 1000
-        seconds, increment = self.number >> 32, self.number & _INCREMENT_MASK
-        if wall > seconds:
-            seconds, increment = wall, 1
-        elif increment < _INCREMENT_MAX:
-            increment += 1
-        elif seconds < _SECONDS_MAX:
-            seconds, increment = seconds + 1, 1
-        else:
-            raise MongoError(
-                Code.CLUSTER_TIME_FAILS_RATE_LIMITER,
-                "cluster time cannot be advanced beyond its maximum",
-            )
-        return seconds << 32 | increment
+        number, second = self.number, self._clock.now_ms() // 1000 << 32
+        if second > number:
+            return second + 1
+        if number & _INCREMENT_MASK < _INCREMENT_MAX:
+            return number + 1
+        if number >> 32 < _SECONDS_MAX:
+            return (number >> 32) + 1 << 32 | 1
+        raise MongoError(
+            Code.CLUSTER_TIME_FAILS_RATE_LIMITER,
+            "cluster time cannot be advanced beyond its maximum",
+        )
 
-    def advance(self, number: int) -> Timestamp:
+    def advance(self, number: int) -> None:
         """Give out the time that `next` told; later ones may have been given out since."""
-        time = Timestamp(number >> 32, number & _INCREMENT_MASK)
         if number > self.number:
-            self.number, self._now = number, time
-        return time
+            self.number, self._now = number, None
 
     def observe(self, remote: Timestamp) -> None:
         """Take note of another node's time, so that the next tick is greater.

@@ -84,6 +84,13 @@ class DiskFile(Protocol):
         """Append all of `data`; raise OSError on a full or failing disk."""
         ...
 
+    def pad(self, size_bytes: int) -> None:
+        """Put blanks behind what was written, up to this size or as far as the disk has room.
+
+        Writes go over them, and their syncs have no new size to save. `truncate` takes them away.
+        """
+        ...
+
     def fdatasync(self) -> None:
         """Make what was written durable. An error is final for this file."""
         ...
@@ -205,9 +212,12 @@ class Network(Protocol):
     """Byte streams by address, with asyncio's transports and protocols."""
 
     async def listen(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol]
+        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
-        """Accept connections; raise OSError when the address cannot be bound."""
+        """Accept connections; raise OSError when the address cannot be bound.
+
+        Other processes may listen at a `shared` one too; the system gives each connection to one.
+        """
         ...
 
     async def connect(

@@ -40,6 +40,8 @@ LISTEN_BACKLOG: Final = 1024
 FILES: Final = Reserve()
 """The process's descriptors for files."""
 _OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
+_BLANKS: Final = b" " * 4096
+"""Written a page at a time: of more Linux makes large folios, which take longer to sync."""
 
 
 class RealClock:
@@ -84,22 +86,39 @@ class RealFile:
         self._failed = False
         self._descriptor = FILES.open(path, _OPEN_FLAGS, FILE_MODE)
 
-    def _check(self) -> None:
-        if self._failed:
-            raise OSError(f"{self.path}: an earlier sync failed; what was written may be lost")
+    def _refusal(self) -> OSError:
+        return OSError(f"{self.path}: an earlier sync failed; what was written may be lost")
 
     def write(self, data: bytes) -> None:
         """Append all of `data`."""
-        self._check()
+        if self._failed:
+            raise self._refusal()
         written = os.write(self._descriptor, data)
         if written < len(data):
             rest = memoryview(data)[written:]
             while rest:
                 rest = rest[os.write(self._descriptor, rest) :]
 
+    def pad(self, size_bytes: int) -> None:
+        """Put blanks behind the last write; the next ones go on where that has ended."""
+        import fcntl
+
+        flags = fcntl.fcntl(self._descriptor, fcntl.F_GETFL)
+        if flags & os.O_APPEND:
+            os.lseek(self._descriptor, 0, os.SEEK_END)
+            fcntl.fcntl(self._descriptor, fcntl.F_SETFL, flags & ~os.O_APPEND)
+        at = self.size()
+        try:
+            while at < size_bytes:
+                at += os.pwrite(self._descriptor, _BLANKS[: size_bytes - at], at)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+                raise
+
     def fdatasync(self) -> None:
         """Make what was written durable."""
-        self._check()
+        if self._failed:
+            raise self._refusal()
         try:
             _sync_data(self._descriptor)
         except OSError:
@@ -108,8 +127,10 @@ class RealFile:
 
     def truncate(self, size_bytes: int) -> None:
         """Cut the file to this size."""
-        self._check()
+        if self._failed:
+            raise self._refusal()
         os.ftruncate(self._descriptor, size_bytes)
+        os.lseek(self._descriptor, size_bytes, os.SEEK_SET)
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Read at most `size_bytes` from `offset`; less only at the file's end."""
@@ -138,7 +159,6 @@ class UnsyncedFile(RealFile):
 
     def fdatasync(self) -> None:
         """Promise nothing."""
-        self._check()
 
 
 class RealDisk:
@@ -304,14 +324,16 @@ class RealListener:
         self._server.close()
 
 
-async def _listening(host: str, port: int) -> list[socket.socket]:
+async def _listening(host: str, port: int, *, shared: bool) -> list[socket.socket]:
     """Return sockets that listen at all addresses of a name."""
     found = await asyncio.get_running_loop().getaddrinfo(
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
     sockets = []
     for family, _kind, _protocol, _name, address in found:
-        one = socket.create_server(address[:2], family=family, backlog=LISTEN_BACKLOG)
+        one = socket.create_server(
+            address[:2], family=family, backlog=LISTEN_BACKLOG, reuse_port=shared
+        )
         one.setblocking(False)
         keepalive.watch_clients(one)
         sockets.append(one)
@@ -329,7 +351,7 @@ class RealNetwork:
         self._log = log
 
     async def listen(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol]
+        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
         """Accept connections at one address (`0.0.0.0` and `::` for all of a family).
 
@@ -341,13 +363,15 @@ class RealNetwork:
             from psdb_world.tls_listener import TlsListener
 
             assert self._log is not None
-            return TlsListener(await _listening(host, port), self._tls, factory, self._log)
+            sockets = await _listening(host, port, shared=shared)
+            return TlsListener(sockets, self._tls, factory, self._log)
         server = await loop.create_server(
             factory,
             host,
             port,
             backlog=LISTEN_BACKLOG,
             reuse_address=True,
+            reuse_port=shared,
         )
         for one in server.sockets:
             keepalive.watch_clients(one)

@@ -53,11 +53,11 @@ class Worker:
 
     def _took(self, seconds: float) -> None:
         """Count a piece of work; one that is a little late has mostly waited for a processor."""
-        if seconds < QUICK_SECONDS:
-            self.quick_run = min(self.quick_run + 1, 2 * QUICK_RUN)
-        else:
+        if seconds >= QUICK_SECONDS:
             left = self.quick_run - int(seconds / QUICK_SECONDS) - 1
             self.quick_run = left if left >= QUICK_RUN else 0
+        elif self.quick_run < 2 * QUICK_RUN:
+            self.quick_run += 1
 
     def stop(self, timeout_seconds: float) -> None:
         """Let the thread finish what is queued and end."""

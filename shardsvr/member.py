@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
-from bson.timestamp import Timestamp
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
@@ -398,11 +397,11 @@ class Member(Node):
         task.add_done_callback(self._tasks.remove)  # type: ignore[arg-type]
         return task
 
-    def operation_time(self, op: Operation | None) -> Timestamp:
+    def operation_time(self, op: Operation | None) -> int:
         """Cluster time of the newest entry in the log, or of what the operation could see of it."""
         if op is not None and op.committed:
-            return self.engine.versions.committed_time
-        return self.engine.state.last_time
+            return self.engine.versions.committed_at
+        return self.engine.state.last_at
 
     def collection(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return the collection that a name means to an operation, None when there is none.

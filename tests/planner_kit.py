@@ -14,9 +14,9 @@ from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
 from psdb_shardsvr.planning import Plan, Query, plan_query
 from psdb_store.indexes.kinds import make_index
+from psdb_store.indexes.upkeep import plan_change, plan_keys
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.unit import plan_change, plan_keys
 
 ENV: Env = make_env(DatetimeMS(1_700_000_000_000))
 

@@ -3,7 +3,7 @@
 What it models, and what a real disk may do after a power cut:
 
 - bytes written but not `fdatasync`ed may be gone, torn at any byte, or zero in places
-  (pages reach the platter in any order);
+  (pages reach the platter in any order); blanks that they went over may still be there;
 - a truncation not synced may be undone;
 - names (create, rename, remove) not made durable by `fsync_dir` may be kept or lost, each on
   its own; a rename happens whole or not at all;
@@ -66,6 +66,10 @@ class _Inode:
                 if rng.random() < 0.2:
                     end = min(start + _SECTOR_BYTES, size)
                     image[start:end] = bytes(end - start)
+                    if self.durable[start:end] == b" " * (end - start):
+                        image[start:end] = self.durable[start:end]
+        if self.durable[size:].isspace():
+            image += self.durable[size:]
         return _Inode(bytes(image))
 
 
@@ -77,15 +81,26 @@ class SimFile:
         self._path = path
         self._inode = inode
         self._closed = False
+        self._blanks = 0
 
     def write(self, data: bytes) -> None:
         self._check()
         self._disk.note("write", self._path, len(data))
-        room = self._disk.take_room(len(data))
-        self._inode.touch(len(self._inode.data))
-        self._inode.data += data[:room]
+        at, over = len(self._inode.data) - self._blanks, min(self._blanks, len(data))
+        room = over + self._disk.take_room(len(data) - over)
+        self._inode.touch(at)
+        self._inode.data[at : at + over] = data[:room]
+        self._blanks -= over
         if room < len(data):
             raise OSError(errno.ENOSPC, "No space left on device", self._path)
+
+    def pad(self, size_bytes: int) -> None:
+        self._check()
+        self._disk.note("pad", self._path, size_bytes)
+        count = self._disk.take_room(max(0, size_bytes - len(self._inode.data)))
+        self._inode.touch(len(self._inode.data))
+        self._inode.data += b" " * count
+        self._blanks += count
 
     def fdatasync(self) -> None:
         self._check()
@@ -101,6 +116,7 @@ class SimFile:
     def truncate(self, size_bytes: int) -> None:
         self._check()
         self._disk.note("truncate", self._path, size_bytes)
+        self._blanks = 0
         if size_bytes < len(self._inode.data):
             self._inode.touch(size_bytes)
             del self._inode.data[size_bytes:]

@@ -9,13 +9,13 @@ exchanged server by server.
 from __future__ import annotations
 
 import hmac
+from functools import lru_cache
 from hashlib import blake2b, sha256
 from typing import Any, Final, TypeAlias
 
-from bson.timestamp import Timestamp
-
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
 
 Proof: TypeAlias = tuple[bytes, int]
@@ -31,8 +31,8 @@ class TimeProofs:
         self._keys = {_number(key): sha256(key).digest() for key in world.time_keys}
         self._newest = next(iter(self._keys), 0)
 
-    def prove(self, time: Timestamp) -> Proof:
-        """Return the proof of a time."""
+    def prove(self, time: int) -> Proof:
+        """Return the proof of a time, given as a number."""
         if not self._newest:
             return NO_PROOF
         return _hash(self._keys[self._newest], time), self._newest
@@ -48,7 +48,7 @@ class TimeProofs:
             return False
         proof = given.get("hash")
         if isinstance(proof, bytes) and hmac.compare_digest(
-            proof, _hash(key, gossip["clusterTime"])
+            proof, _hash(key, number_of(gossip["clusterTime"]))
         ):
             return True
         raise MongoError(Code.TIME_PROOF_MISMATCH, "Proof does not match the cluster time")
@@ -59,7 +59,7 @@ def _number(key: bytes) -> int:
     return int.from_bytes(sha256(b"number" + key).digest()[:8], "big") >> 1 | 1
 
 
-def _hash(key: bytes, time: Timestamp) -> bytes:
+@lru_cache(maxsize=8)
+def _hash(key: bytes, time: int) -> bytes:
     """Return a time's hash; every write tells a new time, and this one takes a microsecond."""
-    told = (time.time << 32 | time.inc).to_bytes(8, "little")
-    return blake2b(told, key=key, digest_size=_HASH_BYTES).digest()
+    return blake2b(time.to_bytes(8, "little"), key=key, digest_size=_HASH_BYTES).digest()

@@ -34,6 +34,8 @@ _LOGIN: Final = frozenset({"saslSupportedMechs", "speculativeAuthenticate"})
 async def hello(request: Request) -> Reply:
     """Describe this server to a driver."""
     node, connection = request.node, request.connection
+    if connection.is_balanced:
+        _check_balanced(request)
     challenge = cluster_login.claimed(request) if "internalClient" in request.args else {}
     if "client" in request.args:
         _take_metadata(request)
@@ -49,6 +51,18 @@ async def hello(request: Request) -> Reply:
         return StreamReply(_stream(request, known, wait))
     await _changed(node, known, wait)
     return _describe(request)
+
+
+def _check_balanced(request: Request) -> None:
+    """Refuse a driver that would look for its cursors on other connections ("Load Balancers")."""
+    state = request.connection.state
+    if not (request.args.get("loadBalanced") or "loadBalanced" in state):
+        raise MongoError(
+            Code.LOAD_BALANCER_SUPPORT_MISMATCH,
+            "The server is being accessed through a load balancer, but this driver does not have "
+            "load balancing enabled: add loadBalanced=true to the connection string",
+        )
+    state["loadBalanced"] = True
 
 
 def _known_version(request: Request) -> tuple[ObjectId, int] | None:
@@ -117,6 +131,8 @@ def _describe(request: Request) -> Document:
         "maxWireVersion": limits.WIRE_VERSION_MAX,
         "readOnly": False,
     }
+    if connection.is_balanced:
+        document["serviceId"] = node.process_id
     if connection.compressors:
         document["compression"] = list(connection.compressors)
     if node.parameters["automationServiceDescriptor"]:

@@ -75,12 +75,13 @@ def _status(node: Node, wanted: Document) -> Document:
 def _connections(node: Node) -> Document:
     hello = sum(op.name in ("hello", "isMaster") for op in node.operations.running.values())
     counts = node.connection_counts()
+    connections = () if node.server is None else node.server.connections
     return counts | {
         "threaded": counts["current"],
         "exhaustIsMaster": Int64(0),
         "exhaustHello": Int64(0),
         "awaitingTopologyChanges": Int64(max(0, hello)),
-        "loadBalanced": Int64(0),
+        "loadBalanced": Int64(sum(one.is_balanced for one in connections)),
     }
 
 

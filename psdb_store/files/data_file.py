@@ -12,13 +12,15 @@ continued by each checkpoint (loading reads every byte, so the state is always a
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypedDict
 
+import msgspec
 import orjson
 
+from psdb_base.extjson import EXACT
 from psdb_store.failures import StorageDamagedError, newer_format
 from psdb_store.log.lines import PREFIX_BYTES, is_sound, seal
 from psdb_world.ports import Disk, DiskFile
@@ -128,13 +130,18 @@ def cut_rest(disk: Disk, path: str, size: int) -> None:
         file.close()
 
 
+def check_exists(disk: Disk, path: str) -> None:
+    """Refuse a manifest whose file is not there."""
+    if not disk.exists(path):
+        raise StorageDamagedError(path, 0, "the file is missing, the manifest names it")
+
+
 async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int) -> blake2b:
     """Check a file's first bytes against the manifest and return the digest's state.
 
     Raises StorageDamagedError, naming the line where one line is to blame.
     """
-    if not disk.exists(path):
-        raise StorageDamagedError(path, 0, "the file is missing, the manifest names it")
+    check_exists(disk, path)
     digest = new_digest()
     size = 0
     async for block in blocks(disk, path, entry["bytes"], block_bytes):
@@ -163,8 +170,26 @@ def check_header(path: str, line: bytes, kind: str = "data") -> None:
         raise newer_format(path, header["format"], FORMAT)
 
 
-def parse_block(block: bytes) -> Iterator[tuple[bytes, dict[str, Any]]]:
-    """Parse a block of whole lines at once and return each line with its object."""
-    block = block[:-1]
-    parsed: list[dict[str, Any]] = orjson.loads(b"[%b]" % block.replace(b"\n", b","))
-    return zip(block.split(b"\n"), parsed, strict=True)
+def parse_block(block: bytes) -> list[dict[str, Any]]:
+    """Parse a block of whole lines at once."""
+    parsed: list[dict[str, Any]] = orjson.loads(b"[%b]" % block[:-1].replace(b"\n", b","))
+    return parsed
+
+
+class Line(msgspec.Struct, gc=False):
+    """A record's line, or a deletion's, parsed."""
+
+    rid: int = 0
+    o: Any = None
+    gone: int = 0
+
+
+def line_parser(names: list[str] | None) -> Callable[[bytes], list[Line]]:
+    """Return what parses a block; of documents it may leave out all but `_id` and these fields."""
+    # msgspec refuses names with escapes, and passes over fields whose names are not ASCII.
+    if names is None or not all(name.isascii() and name.isidentifier() for name in names):
+        return msgspec.json.Decoder(Line).decode_lines
+    fields = dict.fromkeys(["_id", EXACT, *names], Any)
+    excerpt: Any = TypedDict("excerpt", fields, total=False)  # type: ignore[misc]
+    line: Any = msgspec.defstruct("Line", [("o", excerpt, {})], bases=(Line,))
+    return msgspec.json.Decoder(line).decode_lines

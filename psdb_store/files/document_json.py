@@ -6,9 +6,10 @@ from typing import Any
 
 from bson.objectid import ObjectId
 
+from psdb_base import order
 from psdb_base.bson_codec import decode, encode
 from psdb_base.extjson import EXACT, from_json, raw_from_line
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 
 
 def read_document(value: dict[str, Any], forms: int = -1) -> tuple[bytes, Document, bool]:
@@ -37,3 +38,15 @@ def read_plain(value: dict[str, Any], forms: int = -1) -> Document:
             value["_id"] = ObjectId(bytes.fromhex(inner["$oid"]))
             return value
     return from_json(value)
+
+
+def id_keys(values: list[dict[str, Any]], collation: order.Collation | None) -> list[bytes]:
+    """Return the keys of the `_id`s of such JSON values."""
+    ids = [value.get("_id", MISSING) for value in values]
+    if dict not in set(map(type, ids)):
+        return order.keys(ids, collation)
+    return [
+        order.OBJECT_ID_LEAD + bytes.fromhex(one["$oid"]) if type(one) is dict and "$oid" in one
+        else order.key(from_json({"_id": one})["_id"], collation)
+        for one in ids
+    ]

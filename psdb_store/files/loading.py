@@ -1,8 +1,9 @@
 """Loading a data file: from its lines to records, `_id` table and index entries, in one pass.
 
 A small collection's records are resident at once. Those of a large one are cold: of them only the
-`_id` is read, mostly without parsing the line, unless an index needs the document; the engine warms
-them up when it serves already. A line that a later one replaces counts until that one is met; what
+`_id` and what indexes need is read; the engine warms them up when it serves already.
+
+A line that a later one replaces counts until that one is met; what
 it put into indexes is taken out at the end. A record that is gone may come again under its number:
 a checkpoint saved it, a step-down undid it, and it was committed after all.
 """
@@ -10,58 +11,44 @@ a checkpoint saved it, a step-down undid it, and it was committed after all.
 from __future__ import annotations
 
 import asyncio
-import re
-from binascii import a2b_hex
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import nullcontext
-from itertools import accumulate, repeat
-from operator import itemgetter
+from functools import partial
+from io import BytesIO
+from itertools import accumulate
 from typing import Any, Final
-
-import orjson
 
 from psdb_base.errors import MongoError
 from psdb_base.extjson import EXACT
-from psdb_base.order import OBJECT_ID_LEAD, key
 from psdb_base.values import Document
+from psdb_store.failures import StorageDamagedError
 from psdb_store.files.data_file import (
     THREAD,
     DataFile,
+    Line,
     blocks,
+    check_exists,
     check_header,
     cut_rest,
-    parse_block,
+    line_parser,
     verify,
 )
-from psdb_store.files.document_json import read_document, read_plain
+from psdb_store.files.document_json import id_keys, read_document, read_plain
 from psdb_store.indexes.index import IdIndex
 from psdb_store.indexes.kinds import make_index
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalogue import Catalogue, attach_index, make_collection
 from psdb_store.records.cold import Cold, Home
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import ColdRecord, Record
+from psdb_store.records.record import NOT_PLAIN, Record, cold_records
 from psdb_world import collector
 from psdb_world.ports import Disk, World
 
 _WARM_PAUSE_SECONDS: Final = 0.001
 _WORTH_TELLING_DOCUMENTS: Final = 100_000
 _PROGRESS_SECONDS: Final = 1.0
-_BITE_DOCUMENTS: Final = 50_000
-"""So many records at a time are set apart from the garbage collector."""
-_BEGINNING: Final = re.compile(
-    rb'\{"c":"[0-9a-f]{8}","rid":([0-9]+),"o":\{"_id":(?:\{"\$oid":"([0-9a-f]{24})"\}'
-    rb'|(-?[0-9]{1,9})(?=[,}])|"([^"\\]*)")'
-)
-"""A record's line whose `_id` is an ObjectId, a small integer, or a string without escapes."""
-_UP_TO_ID: Final = rb'\n\{"c":".{8}","rid":([0-9]+),"o":\{"_id":'
-_UNIFORM: Final[tuple[tuple[re.Pattern[bytes], Callable[[Any], Iterable[bytes]]], ...]] = (
-    (
-        re.compile(_UP_TO_ID + rb'\{"\$oid":"(.{24})"\}'),
-        lambda texts: map(OBJECT_ID_LEAD.__add__, map(a2b_hex, texts)),
-    ),
-    (re.compile(_UP_TO_ID + rb"(-?[0-9]{1,9})[,}]"), lambda texts: map(key, map(int, texts))),
-)
+_BITE_BYTES: Final = 32 * 1024
+"""Lines are parsed so many at a time that what is made of them stays in the processor's cache."""
 
 
 async def open_data_file(
@@ -150,22 +137,34 @@ async def load_collection(
 
     Raises StorageDamagedError.
     """
-    c.data = await open_data_file(world.disk, cold, fields["files"][0], options)
-    path = cold.full_path(c.data.path)
+    disk, entry = world.disk, fields["files"][0]
+    path = cold.full_path(entry["path"])
+    check_exists(disk, path)
+    c.data = DataFile(entry["path"], Home(cold, entry["path"]), entry["bytes"], entry["lines"])
     lazy = fields["count"] > options.eager_documents and "dataSize" in fields
     loader = _Loader(c, c.data.home, at, lazy=lazy)
-    bite = _BITE_DOCUMENTS
-    async for block in blocks(world.disk, path, c.data.size, options.block_bytes):
-        loader.take(path, block)
-        if options.set_apart and len(loader.records) >= bite:
-            bite += _BITE_DOCUMENTS
-            collector.set_apart()
-        progress.reach(c.ns, len(loader.records))
-        await asyncio.sleep(0)
-    with collector.building() if options.set_apart else nullcontext():
+    building = collector.building if options.set_apart else nullcontext
+    try:
+        async for block in blocks(disk, path, c.data.size, options.block_bytes):
+            hashed = disk.submit(THREAD, partial(c.data.digest.update, block))  # on another core
+            with building():
+                loader.take(path, block)
+            progress.reach(c.ns, len(loader.records))
+            await hashed
+        _check_digest(path, c.data, entry)
+    except Exception:
+        await verify(disk, path, entry, options.block_bytes)  # it names a line that is damaged
+        raise
+    await disk.submit(THREAD, lambda: cut_rest(disk, path, entry["bytes"]))
+    with building():
         loader.finish(fields["dataSize"] if lazy else 0)
     cold.make_room(0)
     c.saved_rid = c.next_rid - 1
+
+
+def _check_digest(path: str, data: DataFile, entry: dict[str, Any]) -> None:
+    if data.digest.hexdigest() != entry["digest"]:
+        raise StorageDamagedError(path, 0, "the file does not have the digest in the manifest")
 
 
 async def warm_up(world: World, cold: Cold, catalogue: Catalogue, slice_documents: int) -> None:
@@ -199,13 +198,17 @@ class _Loader:
         self._at = at
         self._lazy = lazy
         self._offset = 0
-        self._places: dict[int, int] = {}
-        self._id_keys: dict[int, bytes] = {}
+        self._resident: list[Record] = []
+        self._rids: list[int] = []
+        self._id_keys: list[bytes] = []
         self._indexes = [one for one in c.indexes.values() if not isinstance(one, IdIndex)]
         self._entries: list[list[bytes]] = [[] for _ in self._indexes]
-        self._fresh: list[tuple[bytes, Document]] = []
+        self._fresh: dict[int, Document] = {}
         self._again: dict[int, list[list[bytes]]] = {}
         self._unfit: dict[int, MongoError] = {}
+        needed = [index.rests_on for index in self._indexes]
+        names = sorted({name for fields in needed for name in fields or ()})
+        self._parse = line_parser(names if lazy and None not in needed else None)
 
     def take(self, path: str, block: bytes) -> None:
         """Take in a block of whole lines."""
@@ -213,101 +216,84 @@ class _Loader:
             header, _, block = block.partition(b"\n")
             check_header(path, header)
             self._offset = len(header) + 1
-        if not block:
-            return
-        if self._lazy and not self._indexes and not self._c.is_timeseries:
-            self._skim(block)  # measurements are keyed by record, not by `_id`
-        else:
-            self._parse(block)
-        self._home.offsets.put_all(self._places)
-        self._places.clear()
+        pieces = BytesIO(block)
+        while lines := pieces.readlines(_BITE_BYTES):
+            self._take_lines(lines)
 
-    def _skim(self, block: bytes) -> None:
-        """Take in cold records: number and `_id` are at the beginning of a line."""
-        lines = block.split(b"\n")[:-1]
-        if self._skim_at_once(block, lines):
-            return
-        records, id_keys, places = self.records, self._id_keys, self._places
-        at, collation, match = self._at, self._c.collation, _BEGINNING.match
-        offset = self._offset
-        for line in lines:
-            found = match(line)
-            if found is None:
-                self._one(line, orjson.loads(line), offset)
-            else:
-                number, hexadecimal, integer, text = found.groups()
-                rid = int(number)
-                if hexadecimal is not None:
-                    id_keys[rid] = OBJECT_ID_LEAD + a2b_hex(hexadecimal)
-                else:
-                    id_keys[rid] = key(int(integer) if text is None else text.decode(), collation)
-                records[rid] = ColdRecord(rid, at)
-                places[rid] = offset
-            offset += len(line) + 1
-        self._offset = offset
-
-    def _skim_at_once(self, block: bytes, lines: list[bytes]) -> bool:
-        """Do so without a loop, where all lines are records with one kind of `_id`."""
-        for pattern, keys_of in _UNIFORM:
-            found = pattern.findall(b"\n" + block) if pattern.match(b"\n" + lines[0]) else []
-            if len(found) == len(lines):
-                rids = list(map(int, map(itemgetter(0), found)))
-                self._id_keys.update(zip(rids, keys_of(map(itemgetter(1), found)), strict=True))
-                self.records.update(zip(rids, map(ColdRecord, rids, repeat(self._at)), strict=True))
-                offsets = accumulate([len(line) + 1 for line in lines], initial=self._offset)
-                self._places.update(zip(rids, offsets, strict=False))
-                self._offset += len(block)
-                return True
-        return False
-
-    def _parse(self, block: bytes) -> None:
-        """Take in documents."""
-        offset = self._offset
-        for line, parsed in parse_block(block):
-            self._one(line, parsed, offset)
-            offset += len(line) + 1
-        self._offset = offset
+    def _take_lines(self, lines: list[bytes]) -> None:
+        block = b"".join(lines)
+        parsed = self._parse(block)
+        offsets = list(accumulate(map(len, lines), initial=self._offset))
+        self._offset = offsets.pop()
+        if not (self._lazy and self._all_at_once(block, parsed, offsets)):
+            for line, fields, offset in zip(lines, parsed, offsets, strict=True):
+                self._one(line, fields, offset)
         self._enter()
 
-    def _one(self, line: bytes, parsed: dict[str, Any], offset: int) -> None:
+    def _all_at_once(self, block: bytes, parsed: list[Line], offsets: list[int]) -> bool:
+        """Take in cold records; False where a line is a deletion, exact, or changes an index."""
+        rids, has_forms = [line.rid for line in parsed], b"$" in block
+        if self._c.is_timeseries or not all(rids) or (has_forms and EXACT.encode() in block):
+            return False
+        docs = [line.o for line in parsed]
+        if self._indexes and not (
+            len(set(rids)) == len(rids)
+            and self.records.keys().isdisjoint(rids) and self._again.keys().isdisjoint(rids)
+        ):
+            return False
+        self._id_keys += id_keys(docs, self._c.collation)
+        if self._indexes:
+            docs = list(map(read_plain, docs)) if has_forms else docs
+            self._fresh.update(zip(rids, docs, strict=True))
+        self._rids += rids
+        self.records.update(zip(rids, cold_records(rids, self._at, self._home), strict=True))
+        self._home.offsets.put_all(rids, offsets)
+        return True
+
+    def _one(self, line: bytes, parsed: Line, offset: int) -> None:
         """Take in one line."""
-        value = parsed.get("o")
-        if value is None:
-            self._gone(parsed["gone"])
+        rid, value = parsed.rid, parsed.o
+        if not rid:
+            self._gone(parsed.gone)
             return
-        rid: int = parsed["rid"]
         forms = line.count(b'{"$')
         if self._lazy and not (forms and EXACT in value):
             doc = read_plain(value, forms)
-            record: Record = ColdRecord(rid, self._at)
+            (record,) = cold_records((rid,), self._at, self._home)
         else:
             raw, doc, plain = read_document(value, forms)
-            record = Record(rid, raw, self._at, plain=plain)
-        self._id_keys[rid] = self._c.key_of(doc, rid)
+            record = Record(rid, raw, self._at, doc=None if plain else NOT_PLAIN, home=self._home)
+            self._resident.append(record)
+        self._rids.append(rid)
+        self._id_keys.append(self._c.key_of(doc, rid))
         if self._indexes:
             if rid in self.records or rid in self._again:  # gone, and there again
                 self._enter()
                 self._enter_again(rid, doc)
             else:
-                self._fresh.append((rid.to_bytes(8, "big"), doc))
+                self._fresh[rid] = doc
         self.records[rid] = record
-        self._places[rid] = offset
+        self._home.offsets.put(rid, offset)
 
     def _enter(self) -> None:
         """Compute the index entries of documents met for the first time."""
         fresh = self._fresh
-        for at, index in enumerate(self._indexes):
+        for at, index in enumerate(self._indexes if fresh else ()):
             into, make = self._entries[at], index.key_maker
-            for tail, doc in fresh:
+            simple = index.simple_entries(list(fresh.values()), list(fresh))
+            if simple is not None:
+                into += simple
+                continue
+            for rid, doc in fresh.items():
                 try:
                     keys, paths = make(doc)
                 except MongoError as error:  # a later line may replace the document
-                    self._unfit[int.from_bytes(tail, "big")] = error
+                    self._unfit[rid] = error
                     continue
                 if paths is not None:
                     index.note_paths(paths)
                 for one in keys:
-                    into.append(one + tail)
+                    into.append(one + rid.to_bytes(8, "big"))
         fresh.clear()
 
     def _enter_again(self, rid: int, doc: Document) -> None:
@@ -327,7 +313,6 @@ class _Loader:
     def _gone(self, rid: int) -> None:
         self._enter()
         if self.records.pop(rid, None) is not None:
-            del self._id_keys[rid]
             self._unfit.pop(rid, None)
             if self._indexes:
                 self._again[rid] = [[] for _ in self._indexes]
@@ -336,11 +321,15 @@ class _Loader:
         """Give the collection its records and indexes; the size is known of a lazy load only."""
         if self._unfit:
             raise next(iter(self._unfit.values()))
-        records = list(self.records.values())
+        records = self.records
+        resident = [record for record in self._resident if records.get(record.rid) is record]
         if not self._lazy:
-            data_size_bytes = sum([len(record.raw) for record in records])
-        self._home.settle_all(records, data_size_bytes)
-        self._c.load(self.records, self._id_keys, data_size_bytes)
+            data_size_bytes = sum([len(record.raw) for record in resident])
+        self._home.settle_all(resident, len(records), data_size_bytes)
+        keys: Iterable[bytes] = self._id_keys
+        if len(self._rids) > len(records):  # lines were replaced
+            keys = map(dict(zip(self._rids, keys, strict=True)).__getitem__, records)
+        self._c.load(records, keys, data_size_bytes)
         for number, index in enumerate(self._indexes):
             index.fill(self._final(self._entries[number], number))
 

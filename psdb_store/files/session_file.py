@@ -102,7 +102,7 @@ async def load_sessions(
 
 
 def _take(records: dict[SessionId, SessionRecord], block: bytes) -> None:
-    for _line_bytes, row in parse_block(block):
+    for row in parse_block(block):
         gone = row.get("gone")
         if gone is not None:
             records.pop(SessionId.from_json(gone), None)

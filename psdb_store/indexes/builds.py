@@ -1,9 +1,10 @@
 """Building an index over a live collection: slices of records while writes go on.
 
 The index under construction stands among the collection's `building` ones, so every write keeps
-it up; the builder adds the records in slices. Entering and removing are idempotent, so it does
-not matter which of the two comes to a record first. What the index cannot take yet (a duplicate,
-parallel arrays) is only noted: it may be gone by the end, when it is looked at again.
+it up. The builder gathers the entries of all records in slices, and then adds them in their order,
+but for those that a write has taken out meanwhile; entering is idempotent. What the index cannot
+take yet (a duplicate, parallel arrays) is only noted: it may be gone by the end, when it is looked
+at again.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_store.indexes.arrays import refusal
+from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.records.collection import Collection
@@ -35,18 +37,28 @@ async def build(
     index.conflicts, index.skipped = {}, {}
     c.building[index.name] = index
     c.index_list_changed()
-    done = 0
+    index.removed = removed = set[bytes]()
+    runs, done = Runs(), 0
     step = max(1, slice_documents // _TURNS)
     for records in c.batches(slice_documents):
         for start in range(0, len(records), step):
             some = records[start : start + step]
             for record in some:
-                _take_in(index, c, record.rid)
+                runs.extend(_entries_of(index, c, record.rid))
             done += len(some)
             if progress is not None:
                 progress(done, max(done, c.count))
             await asyncio.sleep(0)
             check_wanted(c, index)
+    for entries in runs.drain(slice_documents):
+        index.add_all([entry for entry in entries if entry not in removed] if removed else entries)
+        if index.unique:
+            _note_conflicts(index, entries)
+        if progress is not None:
+            progress(done, max(done, c.count))
+        await asyncio.sleep(0)
+        check_wanted(c, index)
+    index.removed = None
 
 
 def check_wanted(c: Collection, index: Index) -> None:
@@ -69,23 +81,29 @@ def _aborted(index: Index, reason: str) -> MongoError:
     )
 
 
-def _take_in(index: Index, c: Collection, rid: int) -> None:
+def _entries_of(index: Index, c: Collection, rid: int) -> list[bytes]:
     record = c.records.get(rid)
     if record is None:
-        return
-    assert index.conflicts is not None
-    assert index.skipped is not None
+        return []
     try:
         keys, paths = _new_keys(index, record.peek())
     except MongoError:
+        assert index.skipped is not None
         index.skipped[rid] = None
-        return
-    if index.unique:
-        held = index.conflict(keys, rid)
-        if held is not None:
-            index.conflicts[held] = None
-    index.note_paths(paths)
-    index.add(keys, rid)
+        return []
+    if paths is not None:
+        index.note_paths(paths)
+    tail = rid.to_bytes(8, "big")
+    return [keys[0] + tail] if len(keys) == 1 else [key + tail for key in keys]
+
+
+def _note_conflicts(index: Index, entries: list[bytes]) -> None:
+    """Note the keys of entries, just added in their order, that several records have."""
+    assert index.conflicts is not None
+    # A key that is known for it may have any number of records: they are not passed again.
+    fresh = [entry for entry in entries if entry[:-8] not in index.conflicts]
+    if fresh:
+        index.conflicts.update(dict.fromkeys(index.repeated(fresh[0], fresh[-1])))
 
 
 def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:

@@ -1,4 +1,4 @@
-"""An index: ordered entries of key bytes and record number, in a sorted list of blocks.
+"""An index: ordered entries of key bytes and record number.
 
 An entry is the key's bytes followed by the record number in eight bytes, big-endian. Keys are
 prefix-free, so entries sort by key and then by record number, and a compound key's leading
@@ -7,24 +7,27 @@ components are a prefix that bounds can name.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Iterator
-from itertools import islice
-from operator import eq
+from itertools import islice, pairwise
+from operator import add
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
-from sortedcontainers import SortedList
 
 from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.describe import text_of
+from psdb_store.indexes.entries import Entries
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
 from psdb_store.latch import Latch
 
 _RID_BYTES: Final = 8
-_ENTRY_OVERHEAD_BYTES: Final = 57
-"""What CPython and the tree take beside an entry's bytes: object head, slot, share of the nodes."""
+_ENTRY_OVERHEAD_BYTES: Final = 6
+"""What the tree takes beside an entry's bytes: its length, and a share of its leaf."""
+_pack_rid: Final = struct.Struct(">Q").pack
+_ID_BYTES: Final = 100
 _DATE_LOW: Final = order.bracket(order.RANK_DATE)[0]
 
 
@@ -62,6 +65,8 @@ class Index:
         accesses: How often a plan used it (the planner counts).
         since_ms: Wall time at which `accesses` began to count.
         ready: False while it is being built.
+        removed: Entries that writes have taken out while its builder holds some back.
+        rests_on: The top-level fields that its keys depend on, None where on any.
         finished: Opens when its build has ended, well or not.
         stopped: Why its build has to end, None when it may go on.
         claims: How many commands were told that it is there, who made it or keeps it among them.
@@ -90,12 +95,11 @@ class Index:
         self.claims = 1
         self.conflicts: dict[bytes, None] | None = None
         self.skipped: dict[int, None] | None = None
+        self.removed: set[bytes] | None = None
         self._masks: list[int] = [0] * len(spec["key"])
         self._make_keys = make_keys
-        self._rests_on = _rests_on(spec, kind, partial)
-        self._tree: Any = None
-        self._count = 0
-        self._bytes = 0
+        self.rests_on = _rests_on(spec, kind, partial)
+        self._tree: Entries | None = None
         self.describe(spec)
 
     def describe(self, spec: Document) -> None:
@@ -115,12 +119,13 @@ class Index:
     @property
     def entry_count(self) -> int:
         """Number of entries; more than documents for a multikey index, fewer for a sparse one."""
-        return self._count
+        return 0 if self._tree is None else self._tree.count
 
     @property
     def size_bytes(self) -> int:
         """Estimate of the memory it takes."""
-        return self._bytes + self._count * _ENTRY_OVERHEAD_BYTES
+        tree = self._tree
+        return 0 if tree is None else tree.size_bytes + tree.count * _ENTRY_OVERHEAD_BYTES
 
     @property
     def multikey_paths(self) -> dict[str, list[str]]:
@@ -151,14 +156,27 @@ class Index:
             return [], None
         return self._make_keys(doc)
 
+    def simple_entries(self, docs: list[Document], rids: list[int]) -> list[bytes] | None:
+        """Return one entry a document, by batch; None unless each key is one field's value."""
+        (name, direction), *others = self.key_pattern.items()
+        if others or self.kind != "btree" or self.partial is not None or self.sparse or "." in name:
+            return None
+        values = [doc.get(name) for doc in docs]
+        if list in set(map(type, values)):
+            return None
+        keys: Iterable[bytes] = order.keys(values, self.collation)
+        if is_descending(direction):
+            keys = map(order.descending, keys)
+        return list(map(add, keys, map(_pack_rid, rids)))
+
     def is_untouched(self, old: Document, new: Document) -> bool:
         """Tell whether two versions of a document surely have the same keys.
 
         What a change leaves alone need not be computed, which most updates do to most indexes.
         """
-        return self._rests_on is not None and all(
+        return self.rests_on is not None and all(
             order.identical(old.get(name, MISSING), new.get(name, MISSING))
-            for name in self._rests_on
+            for name in self.rests_on
         )
 
     def scan(
@@ -204,8 +222,7 @@ class Index:
 
     def count(self, low: bytes, high: bytes) -> int:
         """Count the entries at or above `low` and below `high`, both prefixes of keys."""
-        tree = self._ordered()
-        return max(0, int(tree.bisect_left(high) - tree.bisect_left(low)))
+        return self._ordered().between(low, high)
 
     def _scan_back(
         self,
@@ -253,6 +270,11 @@ class Index:
                     return key
         return None
 
+    def repeated(self, first: bytes, last: bytes) -> list[bytes]:
+        """Return the keys that several records hold, from one entry's key to another's."""
+        keys = [one[:-8] for one in self._ordered().irange(first[:-8], last[:-8] + b"\xff")]
+        return [key for key, following in pairwise(keys) if key == following]
+
     def note_paths(self, paths: MultikeyPaths | None) -> None:
         """Remember that arrays were met."""
         if paths is not None:
@@ -263,32 +285,24 @@ class Index:
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Enter a record under keys; what is there already stays."""
         tail = rid.to_bytes(_RID_BYTES, "big")
-        tree = self._ordered()
-        for key in keys:
-            if (entry := key + tail) not in tree:
-                tree.add(entry)
-                self._count += 1
-                self._bytes += len(key) + _RID_BYTES
+        self._ordered().update([key + tail for key in keys])
+
+    def add_all(self, entries: list[bytes]) -> None:
+        """Add entries (key and rid joined); in their order neighbours find their leaf open."""
+        self._ordered().update(sorted(entries))
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Take a record out from under keys; what is not there is no error."""
         tail = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
-            try:
-                self._ordered().remove(key + tail)
-            except ValueError:
-                continue
-            self._count -= 1
-            self._bytes -= len(key) + _RID_BYTES
+            self._ordered().discard(key + tail)
+            if self.removed is not None:
+                self.removed.add(key + tail)
 
     def fill(self, entries: list[bytes]) -> None:
         """Replace all entries at once (key and rid joined, in any order)."""
         entries.sort()
-        if any(map(eq, entries, islice(entries, 1, None))):
-            entries = list(dict.fromkeys(entries))
-        self._tree = SortedList(entries) if entries else None
-        self._count = len(self._tree or ())
-        self._bytes = sum(map(len, entries))
+        self._tree = Entries(entries) if entries else None
 
     def entries(self) -> Iterator[bytes]:
         """Yield all entries in order, for validation."""
@@ -298,9 +312,9 @@ class Index:
         """Tell whether a record is entered under a key."""
         return key + rid.to_bytes(_RID_BYTES, "big") in self._ordered()
 
-    def _ordered(self) -> Any:
+    def _ordered(self) -> Entries:
         if self._tree is None:
-            self._tree = SortedList()
+            self._tree = Entries([])
         return self._tree
 
 
@@ -333,8 +347,7 @@ class IdIndex(Index):
     @property
     def size_bytes(self) -> int:
         """Estimate of the memory it takes, the dictionary included."""
-        count = len(self._ids)
-        return count * (_ENTRY_OVERHEAD_BYTES + 80 if self._tree is not None else 100)
+        return len(self._ids) * _ID_BYTES + super().size_bytes
 
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
         """Return the key when another record holds it."""
@@ -351,7 +364,7 @@ class IdIndex(Index):
             return int(low in self._ids) if high[:-1] == low else len(self._ids)
         return super().count(low, high)
 
-    def _ordered(self) -> Any:
+    def _ordered(self) -> Entries:
         if self._tree is None:
             self.fill([key + rid.to_bytes(_RID_BYTES, "big") for key, rid in self._ids.items()])
         return super()._ordered()

@@ -26,6 +26,7 @@ from psdb_base.extjson import from_json
 from psdb_base.session_id import SessionId
 from psdb_store.failures import unknown_kind
 from psdb_store.indexes.builds import index_entries
+from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.lines import line_hash
@@ -96,11 +97,15 @@ class Applier:
             index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
             if isinstance(index, IdIndex):
                 continue
+            runs = Runs()
             for records in c.batches(slice_documents):
                 for record in records:
                     keys, paths = index.keys_and_paths(record.peek())
                     index.note_paths(paths)
-                    index.add(keys, record.rid)
+                    runs.extend([key + record.rid.to_bytes(8, "big") for key in keys])
+                await asyncio.sleep(0)
+            for entries in runs.drain(slice_documents):
+                index.add_all(entries)
                 await asyncio.sleep(0)
             built[bytes(c.uuid) + index.name.encode()] = index
         self._built = body["index"], built
@@ -138,7 +143,7 @@ class Applier:
         stamp = body["time"]["$timestamp"]
         time = self.last_time = Timestamp(stamp["t"], stamp["i"])
         at = number_of(time)
-        entry = TailEntry(body["index"], self.applied, line, time, body["wall"], at)
+        entry = TailEntry(body["index"], self.applied, line, body["wall"], at)
         if kind in KINDS:
             self._prepared.note(entry, body)
             return entry

@@ -39,8 +39,8 @@ In the first format an update has `o`, or `k` and `diff`, whichever is smaller, 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from functools import cache
-from typing import Any
+from functools import cache, lru_cache
+from typing import Any, Final
 
 import orjson
 from bson.timestamp import Timestamp
@@ -233,6 +233,9 @@ class SessionPart(Struct, frozen=True):
     commit_time: Timestamp | None = None
 
 
+_session_json: Final = lru_cache(maxsize=1024)(SessionId.json_bytes)
+
+
 @cache
 def _nature(format_: int, kind: str, by: str) -> bytes:
     """Write the fields in the middle, of which there are few."""
@@ -277,7 +280,7 @@ def entry_fields(
     commit_time = session.commit_time
     return b'%b,"lsid":%b,"txnNumber":%d,"statements":%b%b' % (
         head,
-        session.lsid.json_bytes(),
+        _session_json(session.lsid),
         session.txn_number,
         runs_json(session.runs),
         b"" if commit_time is None

@@ -3,6 +3,10 @@
 Everything appended in one turn of the loop (and while a write is on its way) goes out as one
 write and one `fdatasync`, beginning with a local line that names the last durable index. A
 failure of either is final: the journal takes nothing more, and whoever waits is told.
+
+While small writes keep coming, the newest segment ends in blanks that they go over (decision 0008).
+The blanks are cut, durably, when it is quiet and before another segment begins. To a start after a
+crash they are a torn tail.
 """
 
 from __future__ import annotations
@@ -35,6 +39,10 @@ from psdb_store.options import StoreOptions
 from psdb_world.ports import DiskFile, World
 
 THREAD: Final = "journal"
+_BULK_BYTES: Final = 16 * 1024
+"""A batch of so many is mostly followed by more, which the loop makes while the thread writes."""
+_WRITES_PER_PAD: Final = 8
+"""Blanks pay where at least so many writes fit into them."""
 
 
 class Journal:
@@ -46,7 +54,7 @@ class Journal:
         failure: The final error, None while all is well.
         on_durable: Called after each write with the new durable position set.
         on_failure: Called once when a write failed.
-        options: Settings; replaced when they change.
+        options: Settings; see `configure`.
         is_sole_copy: Nobody could take over while this disk hangs: a quick one is written on the
             loop (decision 0008).
         is_held: Who appends calls `release` in the same turn; no write is scheduled until then.
@@ -66,7 +74,7 @@ class Journal:
         self._disk = world.disk
         self._clock = world.clock
         self._folder = folder
-        self.options = options
+        self.configure(options)
         self.segments = segments
         self._file = file
         self._reader = SegmentReader(world.disk, folder, segments, options.block_bytes)
@@ -86,8 +94,15 @@ class Journal:
         self._noted = -1  # durable index that the last local line names
         self._quiet: asyncio.TimerHandle | None = None
         self._writes = 0
+        self._busy_since = 0  # the count of writes when it was last quiet
+        self._padded = 0  # where the newest segment's blanks end
         self._recent: deque[tuple[int, bytes]] = deque()
         self._recent_bytes = 0
+
+    def configure(self, options: StoreOptions) -> None:
+        """Take settings."""
+        self.options = options
+        self._segment_bytes = options.segment_limit_bytes
 
     # -- appending -----------------------------------------------------------------------------
 
@@ -99,7 +114,7 @@ class Journal:
         if self.failure is not None:
             raise self.failure.anew()
         index = self.end.index + 1
-        line = seal(b'%b,"previous":"%b"}' % (rest, self.end.hash.encode()))
+        line = seal(b"".join((rest, b',"previous":"', self.end.hash.encode(), b'"}')))
         bare = line[:-1]
         self._take_in(index, term, line, bare)
         return bare
@@ -147,7 +162,7 @@ class Journal:
             asyncio.get_running_loop().call_soon(self._end_of_turn)
 
     def _end_of_turn(self) -> None:
-        if self.is_sole_copy:
+        if self.is_sole_copy and sum(map(len, self._pending)) < _BULK_BYTES:
             self.flush_here()
         self._flush()
 
@@ -195,57 +210,74 @@ class Journal:
 
     def _prepare(self, lines: list[bytes], first: int) -> Callable[[], DiskFile]:
         """Return the work that writes one batch, in a new segment when the last is full."""
-        segment = self.segments[-1]
-        fresh: Segment | None = None
-        format_ = segment.format
-        if lines and format_ < FORMAT:
-            format_ = max(format_, entry_format(lines[0]))
-        full = segment.size >= self.options.segment_limit_bytes or format_ > segment.format
-        if lines and full and segment.before.index < self.durable.index:
-            fresh = self._next_segment(segment, format_)
-            segment = fresh
-        note = local_line(self.durable.index, self.commit())
-        head = header_line(fresh) if fresh is not None else b""
-        renewed = format_ > segment.format  # there is no entry in it yet
-        if renewed:
-            segment.format, segment.marks = format_, []
-            segment.size = len(header_line(segment))
-        offset = segment.size + len(head) + len(note)
-        for index, line in enumerate(lines, first):
-            segment.mark(index, offset)
-            offset += len(line)
-        segment.size = offset
-        data = b"".join((note, *lines))
-        self._noted = self.durable.index
-        self._writes += 1
-        if fresh is not None:
-            self.segments.append(fresh)
-        if head or renewed:
-            return self._beginning(segment, head, data, renewed=renewed)
+        segment, options = self.segments[-1], self.options
+        is_full = segment.size >= self._segment_bytes
+        if lines and (is_full or segment.format < FORMAT):
+            format_ = max(segment.format, entry_format(lines[0]))
+            is_used = segment.before.index < self.durable.index
+            if format_ > segment.format or (is_used and is_full):
+                return self._prepare_beginning(lines, first, format_, renewed=not is_used)
+        data = self._lay_out(segment, lines, first)
+        if not lines:
+            self._busy_since, padded, self._padded = self._writes, self._padded, 0
+            return partial(_append_synced, self._file, data, cut=padded and segment.size)
+        if (
+            segment.size > self._padded and self._disk.durable
+            and self._writes - self._busy_since > options.pad_after_writes
+            and len(data) * _WRITES_PER_PAD <= options.pad_bytes
+        ):
+            self._padded = segment.size + options.pad_bytes
+            return partial(_append_synced, self._file, data, pad=self._padded)
         return partial(_append_synced, self._file, data)
 
-    def _beginning(
-        self, segment: Segment, head: bytes, data: bytes, *, renewed: bool
+    def _lay_out(self, segment: Segment, lines: list[bytes], first: int) -> bytes:
+        """Give a batch its place at a segment's end, behind a local line; return its bytes."""
+        self._noted = self.durable.index
+        self._writes += 1
+        note = local_line(self._noted, self.commit())
+        offset = segment.size + len(note)
+        for line in lines:
+            segment.mark(first, offset)
+            first += 1
+            offset += len(line)
+        segment.size = offset
+        return b"".join([note, *lines])
+
+    def _prepare_beginning(
+        self, lines: list[bytes], first: int, format_: int, *, renewed: bool
     ) -> Callable[[], DiskFile]:
-        """Return the work that writes a segment's header, and the first batch behind it."""
+        """Return the work that writes a segment's header, and the first batch behind it.
+
+        `renewed` is the last one, which has no entry yet and gets a higher format.
+        """
+        segment = self.segments[-1]
+        blanks_at, self._padded = self._padded and segment.size, 0
+        if renewed:
+            segment.format, segment.marks = format_, []
+        else:
+            segment = self._next_segment(segment, format_)
+            self.segments.append(segment)
+        head = header_line(segment)
+        segment.size = len(head)
+        data = self._lay_out(segment, lines, first)
         file, disk, folder = self._file, self._disk, self._folder
         path = f"{folder}/{segment.name}"
 
         def work() -> DiskFile:
-            target = file
             if renewed:
                 file.close()
-                replace_file(disk, path, header_line(segment))
-                target = disk.open(path)
-            if head:
-                target = disk.open(path)
-                if target.size():
-                    target.truncate(0)
-                target.write(head)
+                replace_file(disk, path, head)
+                return _append_synced(disk.open(path), data)
+            if blanks_at:
+                file.truncate(blanks_at)
+                file.fdatasync()
+            target = disk.open(path)
+            if target.size():
+                target.truncate(0)
+            target.write(head)
             _append_synced(target, data)
-            if head:
-                disk.fsync_dir(folder)
-                file.close()
+            disk.fsync_dir(folder)
+            file.close()
             return target
 
         return work
@@ -407,6 +439,9 @@ class Journal:
         recent = self.recent(after, up_to)
         if recent is not None:
             return recent
+        # A read may see any part of a write that is going over blanks.
+        while self._padded and self._writing is not None and self.durable.index < up_to:
+            await self._write_over
         return await self._reader.read(after, up_to)
 
     async def verify_chain(self) -> None:
@@ -438,8 +473,12 @@ class Journal:
             await self._disk.submit(THREAD, self._remover(segment.name))
 
 
-def _append_synced(file: DiskFile, data: bytes) -> DiskFile:
+def _append_synced(file: DiskFile, data: bytes, pad: int = 0, cut: int = 0) -> DiskFile:
     file.write(data)
+    if pad:
+        file.pad(pad)
+    elif cut:
+        file.truncate(cut)
     file.fdatasync()
     return file
 

@@ -10,18 +10,20 @@ newline. So one slice verifies a line, and a flipped bit anywhere in it is found
 
 from __future__ import annotations
 
+from binascii import hexlify
 from hashlib import blake2b
 from typing import Final
 from zlib import crc32
 
 PREFIX_BYTES: Final = len('{"c":"12345678",')
+_EMPTY_DIGEST: Final = blake2b(digest_size=16)
 HASH_ZERO: Final = "0" * 32
 """The hash before the first line of a log."""
 
 
 def seal(rest: bytes) -> bytes:
     """Make a line, newline included, of what follows the checksum field (no opening brace)."""
-    return b'{"c":"%08x",%b\n' % (crc32(rest), rest)
+    return b"".join((b'{"c":"', hexlify(crc32(rest).to_bytes(4)), b'",', rest, b"\n"))
 
 
 def is_sound(line: bytes) -> bool:
@@ -31,4 +33,6 @@ def is_sound(line: bytes) -> bool:
 
 def line_hash(line: bytes) -> str:
     """Hash of a line (without its newline): 16 bytes of BLAKE2b in hex, a link of the chain."""
-    return blake2b(line, digest_size=16).hexdigest()
+    digest = _EMPTY_DIGEST.copy()
+    digest.update(line)
+    return digest.hexdigest()

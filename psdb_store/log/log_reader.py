@@ -41,7 +41,7 @@ class LogReader:
     async def index_before(self, time: int) -> int:
         """Return the index behind which all entries of a time and later stand, as far as kept."""
         low, high = self._journal.first_index, self._versions.commit_index + 1
-        if time > number_of(self._versions.committed_time):
+        if time > self._versions.committed_at:
             return high - 1
         while low < high:
             middle = (low + high) // 2

@@ -158,20 +158,19 @@ class LogWriter:
         before = journal.end
         index = before.index + 1
         at = at or self._clock.next()
-        time = self._clock.advance(at)
-        if len(effects) > 1:  # each has a time in the oplog, and no other entry has it
-            self._clock.advance(at + len(effects) - 1)
+        # Each effect has a time in the oplog, and no other entry has it.
+        self._clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
         fields = entry_fields(
             index, self.term, at, wall_ms, state.versions.commit_index, kind, effects, session,
             by, self.entry_format,
         )
-        undecided = state.prepared.oldest_undecided() if len(state.prepared) else 0
+        undecided = state.prepared.oldest_undecided() if state.prepared.known else 0
         if undecided:
             fields += b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
         line = journal.append(self.term, fields)
-        state.last_time, state.last_wall = time, wall_ms
+        state.last_at, state.last_wall = at, wall_ms
         state.applier.applied = journal.end
-        entry = TailEntry(index, before, line, time, wall_ms, at)
+        entry = TailEntry(index, before, line, wall_ms, at)
         state.versions.push(entry)
         if self.on_append is not None:
             self.on_append(index, len(line))

@@ -57,10 +57,13 @@ class RaftLog:
     def advance_commit(self, index: int) -> None:
         """Everything up to `index` is committed: it takes effect, and who waits is told."""
         state = self._state
-        index = min(index, self._journal.end.index)
+        lags = index > state.applier.applied.index  # a leader has applied what it appends
+        if lags:
+            index = min(index, self._journal.end.index)
         if index > state.versions.commit_index:
             try:
-                state.apply_to(index)
+                if lags:
+                    state.apply_to(index)
                 state.commit_to(index)
             except Exception as error:
                 # A committed change without effect: memory is no longer what the log says.
@@ -142,5 +145,5 @@ class RaftLog:
             self._writer.refusal = refusal
         state, versions = self._state, self._state.versions
         state.undo_to(versions.commit_index)
-        state.last_time, state.last_wall = versions.committed_time, versions.committed_wall
+        state.last_at, state.last_wall = versions.committed_at, versions.committed_wall
         state.waiters.interrupt(versions.commit_index, interruption)

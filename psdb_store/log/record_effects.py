@@ -6,14 +6,14 @@ from typing import Any, Final
 
 from psdb_base import diff as differences
 from psdb_base.bson_codec import encode
-from psdb_base.extjson import from_json
+from psdb_base.extjson import EXACT, from_json
 from psdb_base.values import Document
 from psdb_store.files.document_json import read_document
 from psdb_store.indexes.builds import keys_or_none, lenient_keys
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.records.versions import Applied
 
 
@@ -24,7 +24,7 @@ def apply_effect(c: Collection, effect: dict[str, Any], at: int) -> Applied:
 
 def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     raw, doc, plain = read_document(effect["o"])
-    record = Record(effect["rid"], raw, at, plain=plain)
+    record = Record(effect["rid"], raw, at, doc=None if plain else NOT_PLAIN)
     c.put(record, c.key_of(doc, record.rid), record)
     for index in c.secondary:
         keys, paths = _new_keys(index, doc, record.rid)
@@ -36,11 +36,11 @@ def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:
 def _update(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     old = c.records[effect["rid"]]
     if "diff" in effect:
-        raw = encode(differences.apply(old.document(), from_json(effect["diff"])))
-        plain = False
+        plain = old.is_plain and EXACT not in effect["diff"]
+        raw = encode(differences.apply(old.peek(), from_json(effect["diff"])))
     else:
         raw, _, plain = read_document(effect["o"])
-    new = Record(old.rid, raw, at, old, plain=plain)
+    new = Record(old.rid, raw, at, old, doc=None if plain else NOT_PLAIN)
     if c.secondary:
         _enter_change(c, old.rid, old.document(), new.document())
     c.replace(new, old)

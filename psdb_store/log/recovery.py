@@ -13,6 +13,7 @@ from psdb_store.log.journal import THREAD, Journal
 from psdb_store.log.segments import (
     FORMAT,
     NAME,
+    ONLY_BLANKS,
     START,
     Position,
     Scan,
@@ -276,7 +277,7 @@ def recovered_terms(
 def report(world: World, opened: Opened, catalogue: Catalogue, started: float) -> None:
     """Say in the server's log what a start has found."""
     log = world.log.bind(component="RECOVERY")
-    if opened.cut is not None:
+    if opened.cut is not None and opened.cut[2] != ONLY_BLANKS:
         path, line, reason = opened.cut
         log.warning(
             7100001, "Cut the journal at an incomplete write", file=path, line=line, reason=reason

@@ -99,9 +99,11 @@ class SegmentReader:
                     segment.mark(index, start)
                     if after < index <= up_to:
                         lines.append(line)
+                    if index == up_to:
+                        return lines  # what follows may be being written
                 start += len(line) + 1
             offset += len(block)
-            if not block or (lines and entry_index(lines[-1]) == up_to):
+            if not block:
                 break
         return lines
 

@@ -32,6 +32,7 @@ FORMAT: Final = 3
 WITH_PREPARED: Final = 3
 """The first format that has prepared transactions."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
+ONLY_BLANKS: Final = "the file ends in blanks"
 
 _ENTRY: Final = b'"index":'
 _LOCAL: Final = b'"local":'
@@ -227,7 +228,8 @@ class Scan:
             offset += len(line) + 1
         segment.size = offset
         if lines[complete]:
-            self.bad = (path, complete + 1, offset, "the last line is incomplete")
+            reason = "the last line is incomplete" if lines[complete].strip(b" ") else ONLY_BLANKS
+            self.bad = (path, complete + 1, offset, reason)
 
     def _line(self, line: bytes, segment: Segment, offset: int) -> str:
         if not is_sound(line):

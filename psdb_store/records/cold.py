@@ -55,15 +55,19 @@ class Offsets:
             page = self._pages[rid >> _PAGE_BITS] = array("q", _ZEROS)
         page[rid & (_PAGE - 1)] = offset
 
-    def put_all(self, places: dict[int, int]) -> None:
-        """Note many records' lines."""
-        at, page = -1, array("q")
-        for rid, offset in places.items():
-            if rid >> _PAGE_BITS != at:
-                at = rid >> _PAGE_BITS
+    def put_all(self, rids: list[int], offsets: list[int]) -> None:
+        """Note many records' lines; of numbers without a gap, a page at a time."""
+        if rids != list(range(rids[0], rids[0] + len(rids))):
+            for rid, offset in zip(rids, offsets, strict=True):
                 self.put(rid, offset)
-                page = self._pages[at]
-            page[rid & (_PAGE - 1)] = offset
+            return
+        at = 0
+        while at < len(rids):
+            self.put(rids[at], offsets[at])
+            page, start = divmod(rids[at], _PAGE)
+            part = array("q", offsets[at : at + _PAGE - start])
+            self._pages[page][start : start + len(part)] = part
+            at += len(part)
 
     def get(self, rid: int) -> int:
         """Return where the line of a record begins that has one."""
@@ -193,15 +197,12 @@ class Home:
         self.resident_bytes += size
         self._store.resident_bytes += size
 
-    def settle_all(self, records: list[Record], size: int) -> None:
-        """Take in all records of a file, some of them cold; together they have `size` bytes."""
-        warm = [record for record in records if record.__class__ is Record]
-        for record in records:
-            record.home = self
+    def settle_all(self, warm: list[Record], count: int, size: int) -> None:
+        """Count all records of a file, which have `size` bytes; those not given are cold."""
         self._resident.extend(warm)
         self.resident_bytes = sum([len(record.raw) for record in warm])
         self._store.resident_bytes += self.resident_bytes
-        self.cold = len(records) - len(warm)
+        self.cold = count - len(warm)
         self.cold_bytes = size - self.resident_bytes
 
     def let_go(self, record: Record) -> None:

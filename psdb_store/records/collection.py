@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Iterator
-from itertools import pairwise
+from collections.abc import Awaitable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import orjson
@@ -286,8 +285,7 @@ class Collection:
             self.excerpts.written(self.next_rid)
         index = self.id_index
         if index is not None and index.is_built:
-            for id_key, rid in ids.items():
-                index.add((id_key,), rid)
+            index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
         self._first_rid = min(self._first_rid, self.next_rid)
         self.next_rid += len(records)
         self.count += len(records)
@@ -384,14 +382,12 @@ class Collection:
         return order.key(doc.get("_id", MISSING), self.collation)
 
     def load(
-        self, records: dict[int, Record], id_keys: dict[int, bytes], data_size_bytes: int
+        self, records: dict[int, Record], id_keys: Iterable[bytes], data_size_bytes: int
     ) -> None:
-        """Take over all records of a data file at once, in any order of rid."""
-        rids = list(records)
+        """Take over all records of a data file at once, in any order, and their keys in that."""
+        rids = sorted(records)
         self.records, self.excerpts = records, None
-        self.ids.update(zip(id_keys.values(), id_keys, strict=True))
-        if any(a > b for a, b in pairwise(rids)):
-            rids = sorted(rids)
+        self.ids.update(zip(id_keys, records, strict=True))
         self._order = array("q", rids)
         self._first_rid = 0
         self.count = len(rids)

@@ -8,7 +8,11 @@ without `raw`, which is read back from its data file when somebody asks
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
 
 from psdb_base.bson_codec import decode, decode_plain
 from psdb_base.values import Document
@@ -16,20 +20,20 @@ from psdb_base.values import Document
 if TYPE_CHECKING:
     from psdb_store.records.cold import Home
 
-_EXACT: Final[Any] = object()
+NOT_PLAIN: Final[Any] = object()
 """In the `doc` slot of a record whose bytes only the exact codec reads (never cached)."""
 
 CACHE_BYTES: Final = 8 * 1024 * 1024
 """Raw bytes whose decoded form is kept, in the whole process (decoded takes 5 to 10 times that)."""
 
 
-class Record:
+class Record(Struct, eq=False):
     """One version of a document; immutable but for what the versions' upkeep cuts off.
 
     Attributes:
         rid: The record's number in its collection, ascending with time, never used again.
         raw: The document's BSON.
-        doc: Decoded document while it is hot; use `document()`.
+        doc: Decoded document while it is hot, or `NOT_PLAIN`; use `document()`.
         at: Cluster time of the entry that made this version, as a number (`hlc.number_of`).
         prev: The version before, while somebody may need it.
         home: The data file's home when it is the record's latest version and saved there, so that
@@ -37,17 +41,12 @@ class Record:
 
     """
 
-    __slots__ = ("at", "doc", "home", "prev", "raw", "rid")
-
-    def __init__(
-        self, rid: int, raw: bytes, at: int, prev: Record | None = None, *, plain: bool = True
-    ) -> None:
-        self.rid = rid
-        self.raw = raw
-        self.doc: Any = None if plain else _EXACT
-        self.at = at
-        self.prev = prev
-        self.home: Home | None = None
+    rid: int
+    raw: bytes
+    at: int
+    prev: Record | None = None
+    doc: Any = None
+    home: Home | None = None
 
     def document(self) -> Document:
         """Return the decoded document. Callers must not change it."""
@@ -55,7 +54,7 @@ class Record:
         if doc is None:
             doc = self.doc = decode_plain(self.raw)
             HOT.keep(self)
-        elif doc is _EXACT:
+        elif doc is NOT_PLAIN:
             return decode(self.raw)
         return doc
 
@@ -64,12 +63,12 @@ class Record:
         doc: Document | None = self.doc
         if doc is None:
             return decode_plain(self.raw)
-        return decode(self.raw) if doc is _EXACT else doc
+        return decode(self.raw) if doc is NOT_PLAIN else doc
 
     @property
     def is_plain(self) -> bool:
         """Whether its bytes are what plain JSON gives back (`bson_codec.is_plain`)."""
-        return self.doc is not _EXACT
+        return self.doc is not NOT_PLAIN
 
     @property
     def holds_document(self) -> bool:
@@ -88,15 +87,6 @@ def documents_of(records: list[Record]) -> list[Document]:
 class ColdRecord(Record):
     """A record whose bytes are in its data file only; asking for them makes it a `Record`."""
 
-    __slots__ = ()
-
-    def __init__(self, rid: int, at: int) -> None:
-        self.rid = rid
-        self.doc = None
-        self.at = at
-        self.prev = None
-        self.home = None
-
     def __getattr__(self, name: str) -> Any:
         """Read the bytes back; called for `raw` only, the slot that is empty.
 
@@ -106,6 +96,16 @@ class ColdRecord(Record):
         if name != "raw" or home is None:
             raise AttributeError(name)
         return home.read_back(self)
+
+
+def cold_records(rids: Iterable[int], at: int, home: Home) -> list[Record]:
+    """Make the records of lines that have not been read."""
+    records: list[Record] = list(
+        map(ColdRecord, rids, repeat(b""), repeat(at), repeat(None), repeat(None), repeat(home))
+    )
+    for record in records:
+        del record.raw
+    return records
 
 
 class HotDocuments:

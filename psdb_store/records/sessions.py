@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
+from msgspec import Struct
+
 from psdb_base.bson_codec import decode, encode
 from psdb_base.extjson import document_line, from_json
 from psdb_base.session_id import SessionId
@@ -18,7 +20,7 @@ Run: TypeAlias = tuple[int, int, bytes]
 """The first and last of neighbouring statements with the same result, and that result as BSON."""
 
 
-class SessionRecord:
+class SessionRecord(Struct, eq=False):
     """A session's last transaction number and the results of its statements. Immutable.
 
     A command of many entries makes a chain of records, each with its entry's statements; they
@@ -32,15 +34,10 @@ class SessionRecord:
 
     """
 
-    __slots__ = ("earlier", "last_use", "own", "txn_number")
-
-    def __init__(
-        self, txn_number: int, runs: list[Run], last_use: int, earlier: SessionRecord | None = None
-    ) -> None:
-        self.txn_number = txn_number
-        self.last_use = last_use
-        self.own = runs
-        self.earlier = earlier
+    txn_number: int
+    own: list[Run]
+    last_use: int
+    earlier: SessionRecord | None = None
 
     @property
     def runs(self) -> list[Run]:
@@ -62,11 +59,6 @@ class SessionRecord:
     def statements(self) -> dict[int, Document]:
         """Result by statement id, made anew each time."""
         return unpack_runs(self.runs)
-
-    def following(self, txn_number: int, runs: list[Run], last_use: int) -> SessionRecord:
-        """Return the record after one more entry of the session."""
-        earlier = self if txn_number == self.txn_number else None
-        return SessionRecord(txn_number, runs, last_use, earlier)
 
 
 class SessionTable:
@@ -102,10 +94,8 @@ class SessionTable:
         """Add an entry's statements; return the record as it was before."""
         before = self._records.get(lsid)
         self._unsaved[lsid] = None
-        if before is None:
-            self._records[lsid] = SessionRecord(txn_number, runs, wall_ms)
-        else:
-            self._records[lsid] = before.following(txn_number, runs, wall_ms)
+        earlier = before if before is not None and before.txn_number == txn_number else None
+        self._records[lsid] = SessionRecord(txn_number, runs, wall_ms, earlier)
         return before
 
     def put(self, lsid: SessionId, record: SessionRecord | None) -> None:

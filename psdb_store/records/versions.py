@@ -43,7 +43,7 @@ class TailEntry(Struct):
         index: Its log index.
         before: Log position before it.
         line: Its line, which another leader may commit after this one stepped down.
-        time, wall: Its cluster time, and the leader's wall clock in milliseconds.
+        wall: The leader's wall clock in milliseconds.
         at: Its cluster time as a number: that of the versions it made.
         applied: Its effects in order.
         session: Session id and the record before the entry.
@@ -56,7 +56,6 @@ class TailEntry(Struct):
     index: int
     before: Position
     line: bytes
-    time: Timestamp
     wall: int
     at: int
     applied: list[Applied] = field(default_factory=list)
@@ -79,9 +78,8 @@ class Versions:
             shards may come for it.
         past: Index entries of old versions.
         commit_index: Everything up to it is committed.
-        committed_time, committed_wall, committed_line: Cluster and wall time and line of the last
+        committed_at, committed_wall, committed_line: Cluster and wall time and line of the last
             entry committed here.
-        committed_at: The cluster time as a number.
 
     """
 
@@ -94,7 +92,6 @@ class Versions:
         self._sessions = sessions
         self.tail: deque[TailEntry] = deque()
         self.tail_bytes = 0
-        self.committed_time = Timestamp(0, 0)
         self.committed_at = 0
         self.committed_wall = 0
         self.committed_line = b""
@@ -108,8 +105,13 @@ class Versions:
     def begin(self, index: int, time: Timestamp, wall_ms: int) -> None:
         """Begin with the state that the data files hold: of what was before it nothing is kept."""
         self.commit_index = index
-        self.committed_time, self.committed_wall = time, wall_ms
+        self.committed_wall = wall_ms
         self.committed_at = self.horizon = number_of(time)
+
+    @property
+    def committed_time(self) -> Timestamp:
+        """`committed_at` as a timestamp."""
+        return time_of(self.committed_at)
 
     def push(self, entry: TailEntry) -> None:
         """Take in an entry just appended."""
@@ -129,8 +131,7 @@ class Versions:
         self.commit_index = index
         while tail and tail[0].index <= index:
             entry = tail.popleft()
-            self.committed_time, self.committed_wall = entry.time, entry.wall
-            self.committed_at = entry.at
+            self.committed_at, self.committed_wall = entry.at, entry.wall
             self.committed_line = entry.line
             self.tail_bytes -= len(entry.line)
             if entry.on_commit is not None:

@@ -147,21 +147,21 @@ class PreparedTransactions:
     def __init__(self, catalogue: Catalogue, sessions: SessionTable) -> None:
         self._catalogue = catalogue
         self._sessions = sessions
-        self._known: dict[tuple[SessionId, int], Prepared] = {}
+        self.known: dict[tuple[SessionId, int], Prepared] = {}
 
     def __len__(self) -> int:
-        return len(self._known)
+        return len(self.known)
 
     def __iter__(self) -> Iterator[Prepared]:
-        return iter(list(self._known.values()))
+        return iter(list(self.known.values()))
 
     def get(self, lsid: SessionId, number: int) -> Prepared | None:
         """Return a session's prepared transaction, None when it has ended, or never was."""
-        return self._known.get((lsid, number))
+        return self.known.get((lsid, number))
 
     def of_session(self, lsid: SessionId) -> Prepared | None:
         """Return the first prepared transaction of a session."""
-        return next((one for one in self._known.values() if one.lsid == lsid), None)
+        return next((one for one in self.known.values() if one.lsid == lsid), None)
 
     # -- entries of the log ----------------------------------------------------------------------
 
@@ -185,7 +185,7 @@ class PreparedTransactions:
         self._enter(prepared)
 
         def undo() -> None:
-            if self._known.get((lsid, number)) is prepared:
+            if self.known.get((lsid, number)) is prepared:
                 self._leave(prepared)
 
         entry.on_undo = undo
@@ -198,7 +198,7 @@ class PreparedTransactions:
 
         One that concerns this store alone is prepared and committed by the same entry.
         """
-        prepared = self._known.get((lsid, number))
+        prepared = self.known.get((lsid, number))
         before = 0 if prepared is None else prepared.index
         if prepared is None:
             prepared = Prepared(lsid, number, entry.at, effects, entry.index)
@@ -207,7 +207,7 @@ class PreparedTransactions:
 
         def undo() -> None:
             prepared.decided, prepared.index = 0, before
-            if not before and self._known.get((lsid, number)) is prepared:
+            if not before and self.known.get((lsid, number)) is prepared:
                 self._leave(prepared)
 
         def take_effect() -> None:
@@ -216,11 +216,11 @@ class PreparedTransactions:
         entry.on_undo, entry.on_commit = undo, take_effect
 
     def _enter(self, prepared: Prepared) -> None:
-        self._known[prepared.lsid, prepared.number] = prepared
+        self.known[prepared.lsid, prepared.number] = prepared
         prepared.claim(self._catalogue)
 
     def _leave(self, prepared: Prepared) -> None:
-        del self._known[prepared.lsid, prepared.number]
+        del self.known[prepared.lsid, prepared.number]
         prepared.release()
         prepared.ended.open()
 
@@ -253,7 +253,7 @@ class PreparedTransactions:
                 "time": _stamp(one.at), "effects": one.effects, "decided": one.decided != 0,
                 **({"commitTime": _stamp(one.decided)} if one.decided else {}),
             }
-            for one in self._known.values()
+            for one in self.known.values()
         ]
 
     def load(self, rows: list[dict[str, Any]], index: int, wall_ms: int) -> None:
@@ -277,14 +277,14 @@ class PreparedTransactions:
             at: It may be committed at this time or before; None: at any time.
 
         """
-        for one in self._known.values():
+        for one in self.known.values():
             if (at is None or one.at <= at) and (name is None or one.concerns(name)):
                 return one
         return None
 
     def oldest_undecided(self) -> int:
         """Return the time of the oldest `prepare` that the log has no decision of, 0 for none."""
-        return min((one.at for one in self._known.values() if one.decided == 0), default=0)
+        return min((one.at for one in self.known.values() if one.decided == 0), default=0)
 
     async def settled(self, name: str | None = None, at: int | None = None) -> None:
         """Return when there is none such any more."""

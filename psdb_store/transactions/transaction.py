@@ -24,7 +24,7 @@ from psdb_store.latch import Latch
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.segments import WITH_PREPARED
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import made
 from psdb_store.transactions.carried_out import Step, carry_out, effects_of
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, Prepared
@@ -148,7 +148,7 @@ class Transaction:
         return number_of(self._engine.clock.tick())
 
     def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
-        return Record(rid, raw, self.view.at, plain=is_plain(raw, doc))
+        return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
 
     def _writable(self, c: Collection) -> Staged:
         self.check()

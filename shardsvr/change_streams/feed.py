@@ -189,7 +189,7 @@ class Feed:
         """See that somebody follows the commits."""
         if self._task is None or self._task.done():
             versions = self._engine.versions
-            self.seen, self.seen_time = versions.commit_index, number_of(versions.committed_time)
+            self.seen, self.seen_time = versions.commit_index, versions.committed_at
             # A context of its own: that of who waits would keep its operation for as long.
             self._task = asyncio.get_running_loop().create_task(self._run(), context=Context())
 

@@ -20,7 +20,6 @@ from psdb_shardsvr.change_streams.events import Change
 from psdb_shardsvr.change_streams.feed import Feed, Read
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_store.records.states import Committed
-from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -255,7 +254,7 @@ async def begin(
         # The event once more, for the parts of it that were not given.
         floor = resume_tokens.fragment_token(after.data, after.fragment)
         return Start(index, after.data[:-2], floor)
-    index, start = versions.commit_index, number_of(versions.committed_time) + 1
+    index, start = versions.commit_index, versions.committed_at + 1
     if wanted.start is not None:
         start = wanted.start
         index = await feed.index_before(start)

@@ -19,8 +19,10 @@ from psdb_server.replies import close_body, document_elements
 from psdb_shardsvr.express.lane import ExpressLane
 from psdb_shardsvr.express.transactions import Commit, Decide, Prepare, StagedInsert
 from psdb_shardsvr.writes import documents
+from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.unit import insert_alone
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -29,6 +31,7 @@ _POINTS: Final = frozenset({Binary, Int64, ObjectId, int, str})
 _QUICK: Final = frozenset({"$inc", "$max", "$min", "$mul", "$set", "$unset"})
 """Update operators that need no clock and evaluate nothing."""
 _ONE: Final = bson_codec.encode({"n": 1})
+_INSERTED: Final = _ONE[4:-1]
 _MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 _BY_INT: Final = b"\x03filter\0\x0e\0\0\0\x10_id\0"
@@ -43,11 +46,11 @@ def _fields(known: Precedent) -> Document:
     return fields if tuple(fields) == known.varying else {}
 
 
-def _only_element(known: Precedent) -> bytes | None:
-    """Return the only statement of a write that has an array of them in its body."""
-    opening = b"\x04%b\0" % known.varying[0].encode()
-    raw = known.elements[len(opening) + len(b"size\x030\0") : -1]
-    return raw if known.elements == opening + close_body(b"\x030\0" + raw) else None
+def _session(known: Precedent, result: bytes) -> SessionPart | None:
+    """Return what makes a write of one statement retryable."""
+    if known.lsid is None or known.txn_number is None:
+        return None
+    return SessionPart(known.lsid, known.txn_number, [(0, 0, result)])
 
 
 def _record(collection: Collection, spec: Any) -> Record | None:
@@ -95,20 +98,26 @@ class Insert(ExpressLane):
 
     def execute(self, collection: Collection, known: Precedent) -> bytes | None:
         """Insert it."""
-        raw = known.statement or _only_element(known)
+        raw = known.statement or known.only_element()
         if raw is None:
             return None
-        document, line = documents.as_it_is(raw) or (None, None)
+        engine, session = self.member.engine, _session(known, _ONE)
+        document, line = documents.as_it_is(raw) or (None, b"")
         if document is None:
             raw, document = documents.prepare_insert(self.member, raw)
-        unit = self.member.engine.unit("insert", collection if self.is_unsharded else None)
+        elif self.is_unsharded and insert_alone(
+            engine.writer, engine.clock.next(), collection, raw, order.key(document["_id"]), line,
+            session,
+        ):
+            return _INSERTED
+        unit = engine.unit("insert", collection if self.is_unsharded else None)
         try:
             unit.insert(collection, raw, document, line=line)
-            unit.commit_statement(known.lsid, known.txn_number, _ONE)
+            unit.commit_statement(session)
         except BaseException:
             unit.abort()
             raise
-        return _ONE[4:-1]
+        return _INSERTED
 
 
 class UpdateOne(ExpressLane):
@@ -120,7 +129,7 @@ class UpdateOne(ExpressLane):
 
     def execute(self, collection: Collection, known: Precedent) -> bytes | None:
         """Change it."""
-        raw = known.statement or _only_element(known)
+        raw = known.statement or known.only_element()
         one = {} if raw is None else bson_codec.decode(raw)
         if one.pop("multi", False) is not False or one.pop("upsert", False) is not False:
             return None
@@ -151,7 +160,7 @@ class UpdateOne(ExpressLane):
         unit = self.member.engine.unit(known.name, collection if self.is_unsharded else None)
         try:
             unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
-            unit.commit_statement(known.lsid, known.txn_number, result)
+            unit.commit_statement(_session(known, result))
         except BaseException:
             unit.abort()
             raise

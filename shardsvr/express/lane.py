@@ -189,7 +189,7 @@ class ExpressLane:
             counters.docs += 1
         if collection is not None and collection.usage is not None:
             collection.usage.add(name, micros)
-        if micros >= member.slow_ms * 1000 or member.log.wants(1):
+        if micros >= member.slow_ms * 1000 or known.node.logs_all:
             op = Operation(0, member.world.clock, connection, name, known.db)
             op.ns, op.by_id, op.returned = known.ns, self.looks_up, 1 if name == "find" else None
             member.log_if_slow(op, micros, reply[BODY_AT:], None)

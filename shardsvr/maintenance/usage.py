@@ -19,6 +19,7 @@ _TOP_FIELD: Final = {
     "update": "update",
 }
 _HALVED_FROM: Final = 2048
+_FRESH_MAX: Final = 32
 
 
 def bucket_of(bits: int, upper: bool) -> int:
@@ -38,25 +39,32 @@ def bucket_of(bits: int, upper: bool) -> int:
 class Usage:
     """The use of one namespace since the start."""
 
-    __slots__ = ("_places", "_totals")
+    __slots__ = ("_fresh", "_places", "_totals")
 
     def __init__(self) -> None:
+        self._fresh: list[tuple[str, int]] = []
         self._totals: dict[str, list[int]] = {}
         self._places: dict[tuple[str, int, bool], int] = {}
 
     def add(self, command: str, micros: int) -> None:
-        """Count one operation."""
-        total = self._totals.get(command)
-        if total is None:
-            total = self._totals[command] = [0, 0]
-        total[0] += 1
-        total[1] += micros
-        bits = micros.bit_length()
-        place = command, bits, bits > 1 and micros >> (bits - 2) == 3
-        self._places[place] = self._places.get(place, 0) + 1
+        """Count one operation; many at a time cost a third each."""
+        self._fresh.append((command, micros))
+        if len(self._fresh) >= _FRESH_MAX:
+            self._sum_up()
+
+    def _sum_up(self) -> None:
+        for command, micros in self._fresh:
+            total = self._totals.setdefault(command, [0, 0])
+            total[0] += 1
+            total[1] += micros
+            bits = micros.bit_length()
+            place = command, bits, bits > 1 and micros >> (bits - 2) == 3
+            self._places[place] = self._places.get(place, 0) + 1
+        self._fresh.clear()
 
     def top(self) -> Document:
         """Return the namespace's row of `top`."""
+        self._sum_up()
         rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP)}
         for command, (count, micros) in self._totals.items():
             lock = "writeLock" if command in WRITES else "readLock"
@@ -70,6 +78,7 @@ class Usage:
 
     def latencies(self, *, histograms: bool) -> Document:
         """Return `latencyStats` without its namespace."""
+        self._sum_up()
         stats: Document = {}
         for kind in ("reads", "writes", "commands", "transactions"):
             mine = {name: row for name, row in self._totals.items() if kind_of(name) == kind}

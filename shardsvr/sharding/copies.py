@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_shardsvr.writes.documents import as_they_are
 from psdb_store.records.collection import Collection
 
 if TYPE_CHECKING:
@@ -21,6 +22,12 @@ if TYPE_CHECKING:
     from psdb_store.unit import WriteUnit
 
 _UNIT_DOCUMENTS: Final = 256
+
+
+def insert_copies(unit: WriteUnit, collection: Collection, raws: list[bytes]) -> bool:
+    """Insert documents as a batch, under the next numbers; False when one needs a look."""
+    found = None if collection.options else as_they_are(raws)
+    return found is not None and unit.insert_all(collection, raws, *found)
 
 
 class Copies:
@@ -44,10 +51,20 @@ class Copies:
             await self._engine.room()
             check()
             with self._engine.unit("migration") as unit:
-                for origin, raw in rows[at : at + _UNIT_DOCUMENTS]:
-                    self._put(unit, origin, raw)
+                self._put_all(unit, dict(rows[at : at + _UNIT_DOCUMENTS]))
                 unit.commit()
             await asyncio.sleep(0)
+
+    def _put_all(self, unit: WriteUnit, news: dict[int, bytes | None]) -> None:
+        raws, first = list(filter(None, news.values())), self._collection.next_rid
+        if (
+            len(raws) == len(news) and not self._aside and self._here.keys().isdisjoint(news)
+            and insert_copies(unit, self._collection, raws)
+        ):
+            self._here.update(zip(news, range(first, first + len(raws)), strict=True))
+            return
+        for origin, raw in news.items():
+            self._put(unit, origin, raw)
 
     def _put(self, unit: WriteUnit, origin: int, raw: bytes | None) -> None:
         collection = self._collection

@@ -21,7 +21,7 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding import outcomes
-from psdb_shardsvr.sharding.copies import Copies
+from psdb_shardsvr.sharding.copies import Copies, insert_copies
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.claims import ClaimedError
 
@@ -211,6 +211,8 @@ def _put_all(
     own = state.ownership(collection.ns)
     unit = state.member.engine.unit("migration")
     try:
+        if insert_copies(unit, collection, raws):
+            return None
         for raw in raws:
             document = bson_codec.decode(raw)
             record = collection.by_id(order.key(document["_id"], collection.collation))

@@ -53,14 +53,17 @@ def drawn(rng):
     ])
 
 
-def history(client, extra):
+def history(client, extra, count=900):
     """Return the answers to drawn commands, the events of their effects, and what is there."""
     client.drop_database("same")
-    client.same.c.create_index("u", unique=True, sparse=True)
+    client.same.create_collection("c")
     raw, rng, number = RawClient(client.address), random.Random(1), 0
     sessions, seen = [{"id": Binary.from_uuid(uuid.uuid4())} for _ in range(2)], []
     with client.same.c.watch() as stream:
-        for _ in range(900):
+        for turn in range(count):
+            if turn == count // 3:  # without an index an insert takes a shorter way
+                client.same.c.delete_many({})
+                client.same.c.create_index("u", unique=True, sparse=True)
             command = {**drawn(rng), "lsid": rng.choice(sessions)}
             if "find" not in command:
                 command["txnNumber"] = Int64(number := number + 1)
@@ -181,6 +184,28 @@ def test_a_batch_with_one_odd_document(client, value, indexed):
         assert caught.value.details["nInserted"] == 1
     assert things.distinct("_id") == [0, 1, 2, 3, 4, 5, 6, 8]
     assert client.batches.command("validate", "c")["valid"]
+
+
+@pytest.mark.parametrize(("key", "options"), [
+    ({"a": 1}, {"unique": True}), ({"a": -1}, {}), ({"a": 1}, {"sparse": True, "unique": True}),
+    ({"a": "hashed"}, {}), ({"a": 1, "b": 1}, {}),
+    ({"a": 1}, {"unique": True, "collation": {"locale": "en", "strength": 1}}),
+    ({"a": 1}, {"unique": True, "partialFilterExpression": {"b": 1}}),
+])
+def test_batches_are_indexed_as_single_documents_are(client, key, options):
+    db, rng = client.by_batch, random.Random(2)
+    client.drop_database(db)
+    odd = [{}, {"a": None}, {"a": "x"}, {"a": "X"}, {"a": [1, 2]}, {"a": [3], "b": [4]}]
+    choices = odd + [{"a": n, "b": n % 2} for n in range(25)]
+    rows = [{"_id": n, **rng.choice(choices)} for n in range(90)]
+    for name, size in (("single", 1), ("batch", 3)):
+        db[name].create_index("first")
+        db[name].create_index(key, **options)
+        for at in range(0, len(rows), size):
+            db.command("insert", name, documents=rows[at : at + size], ordered=False)
+    assert list(db.batch.find().hint(key)) == list(db.single.find().hint(key))
+    assert list(db.batch.find()) == list(db.single.find())
+    assert db.command("validate", "batch")["valid"]
 
 
 def test_scans_of_a_collection_that_is_not_kept_decoded(client):

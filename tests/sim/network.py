@@ -461,9 +461,10 @@ class SimNetwork:
         self._name = name
 
     async def listen(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol]
+        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> SimListener:
         fabric = self._fabric
+        assert not shared, "a simulated machine has one process"
         if host not in (*_LOCAL_NAMES, self._name):
             raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
         address = (self._name, port or fabric.client_port())

@@ -65,6 +65,8 @@ def draw_store_options(rng: random.Random) -> StoreOptions:
     return StoreOptions(
         cache_bytes=aside.choice([0, 3000, 10**8]),
         eager_documents=aside.choice([0, 20, 10_000]),
+        pad_after_writes=aside.choice([0, 3, 32]),
+        pad_bytes=6000,
         segment_bytes=rng.choice([2000, 20_000, 10**7]),
         oplog_bytes=rng.choice([0, 30_000, 10**8]),
         checkpoint_log_bytes=rng.choice([5000, 50_000, 10**7]),

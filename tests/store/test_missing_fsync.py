@@ -34,6 +34,7 @@ OFTEN = (
     "durable.replace_file fdatasync member.json.tmp",
     "durable.replace_file fsync_dir /1",
     "journal._append_synced fdatasync journal",
+    "journal.work fdatasync journal",
     "journal.work fsync_dir journal/2",
     "recovery.secure fsync_dir journal/2",
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shutil
 import stat
 import subprocess
 import sys
@@ -69,6 +70,33 @@ def test_files_are_private_and_lines_are_json(tmp_path: Path) -> None:
         await engine.close()
 
     real_run(again)
+
+
+def test_blanks_are_there_only_while_it_is_busy(tmp_path: Path) -> None:
+    options = StoreOptions(background=False, quiet_seconds=60, segment_bytes=20_000)
+
+    def ends(name):
+        return [path.read_bytes()[-1:] for path in sorted(tmp_path.glob(f"{name}/journal/*"))]
+
+    async def body(world: World) -> None:
+        engine = await Engine.open(world, str(tmp_path / "db"), options=options)
+        c = await engine.create_collection("db", "c", {})
+        for n in range(90):
+            await put(engine, c, {"_id": n})
+            if n == 25:
+                assert ends("db") == [b" "]
+                await engine.journal.settle()
+                assert ends("db") == [b"\n"]
+        assert ends("db") == [b"\n", b" "]
+        await engine.journal.verify_chain()
+        shutil.copytree(tmp_path / "db", tmp_path / "killed")
+        await engine.close()
+        for name in ("db", "killed"):
+            engine = await Engine.open(world, str(tmp_path / name), options=options)
+            assert (engine.collection("db", "c").count, ends(name)) == (90, [b"\n"] * 2)
+            await engine.close()
+
+    real_run(body)
 
 
 CHILD = """

@@ -1,0 +1,169 @@
+"""The ordered set of an index's entries: a B+ tree of two levels whose leaves are packed.
+
+A `bytes` object and its place in a list take three times as much as a usual entry. So a leaf is one
+piece of MessagePack, which C takes apart in a microsecond or two. Only the leaves that were last
+written are lists, and those of long keys, where packing would save little and copy much.
+
+Invariant: `_fences[n]` is above all entries of leaf n, and none of leaf n + 1 is below it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import chain, groupby, islice
+from operator import itemgetter
+from typing import Final
+
+from msgspec import msgpack
+
+LEAF_ENTRIES: Final = 32
+"""A leaf that has grown to twice as many is split."""
+OPEN_LEAVES: Final = 256
+RUN_ENTRIES: Final = 16_384
+_PACKED_BYTES_MAX: Final = 8192
+_encode: Final = msgpack.Encoder().encode
+_decode: Final = msgpack.Decoder(list[bytes]).decode
+
+
+def _packed(entries: list[bytes]) -> bytes | list[bytes]:
+    data = _encode(entries)
+    return entries if len(data) > _PACKED_BYTES_MAX else b"%b" % data  # a copy without spare room
+
+
+class Entries:
+    """Byte strings in order, each once. It reads as a `SortedList` does."""
+
+    __slots__ = ("_fences", "_leaves", "_opened", "_sizes", "count", "size_bytes")
+
+    def __init__(self, ordered: list[bytes]) -> None:
+        """Begin with entries that ascend; neighbours may be the same."""
+        self._leaves: list[bytes | list[bytes]] = []
+        self._fences: list[bytes] = []
+        self._sizes = bytearray()
+        self._opened: deque[list[bytes]] = deque()
+        self.size_bytes = 0
+        # One pass: sorted entries lie all over the memory, and each look at one is a cache miss.
+        distinct = map(itemgetter(0), groupby(ordered))
+        while (leaf := list(islice(distinct, LEAF_ENTRIES))) or not self._leaves:
+            if self._leaves:  # a copy: a few survivors would keep the memory of all entries
+                self._fences.append(b"%b" % leaf[0])
+            self._leaves.append(_packed(leaf))
+            self._sizes.append(len(leaf))
+            self.size_bytes += sum(map(len, leaf))
+        self.count = sum(self._sizes)
+
+    def _read(self, number: int) -> list[bytes]:
+        leaf = self._leaves[number]
+        return leaf if isinstance(leaf, list) else _decode(leaf)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self.irange(b"", None)
+
+    def __contains__(self, entry: bytes) -> bool:
+        return entry in self._read(bisect_right(self._fences, entry))
+
+    def between(self, low: bytes, high: bytes) -> int:
+        """Count the entries at or above `low` and below `high`."""
+        if high <= low:
+            return 0
+        first, last = bisect_right(self._fences, low), bisect_right(self._fences, high)
+        before = bisect_left(self._read(first), low)
+        return sum(self._sizes[first:last]) - before + bisect_left(self._read(last), high)
+
+    def irange(
+        self, low: bytes, high: bytes | None, inclusive: tuple[bool, bool] = (True, True),
+        reverse: bool = False,
+    ) -> Iterator[bytes]:
+        """Give the entries between two bounds, None for no end; nothing may change meanwhile."""
+        if not inclusive[0]:
+            low += b"\0"
+        if high is not None and inclusive[1]:
+            high += b"\0"
+        last = len(self._fences) if high is None else bisect_left(self._fences, high)
+        numbers = range(bisect_right(self._fences, low), last + 1)
+
+        def within(number: int) -> list[bytes]:
+            leaf = self._read(number)
+            part = leaf[bisect_left(leaf, low) : None if high is None else bisect_left(leaf, high)]
+            return part[::-1] if reverse else part
+
+        return chain.from_iterable(map(within, numbers[::-1] if reverse else numbers))
+
+    def update(self, entries: Iterable[bytes]) -> None:
+        """Add those that are not there."""
+        fences, leaves, sizes = self._fences, self._leaves, self._sizes
+        for entry in entries:
+            number = bisect_right(fences, entry)
+            leaf = leaves[number]
+            if not isinstance(leaf, list):
+                leaf = self._open(number)
+            at = bisect_right(leaf, entry)
+            if at and leaf[at - 1] == entry:
+                continue
+            leaf.insert(at, entry)
+            self.count += 1
+            self.size_bytes += len(entry)
+            sizes[number] = len(leaf)
+            if len(leaf) == 2 * LEAF_ENTRIES:
+                # The upper half stays open: most keys ascend.
+                leaves.insert(number, _packed(leaf[:LEAF_ENTRIES]))
+                del leaf[:LEAF_ENTRIES]
+                fences.insert(number, leaf[0])
+                sizes[number : number + 1] = LEAF_ENTRIES, LEAF_ENTRIES
+
+    def discard(self, entry: bytes) -> None:
+        """Take one out, if it is there."""
+        number = bisect_right(self._fences, entry)
+        leaf = self._leaves[number]
+        if not isinstance(leaf, list):
+            leaf = self._open(number)
+        at = bisect_left(leaf, entry)
+        if at == len(leaf) or leaf[at] != entry:
+            return
+        del leaf[at]
+        self.count -= 1
+        self.size_bytes -= len(entry)
+        self._sizes[number] = len(leaf)
+        if not leaf and self._fences:
+            del self._leaves[number], self._sizes[number], self._fences[max(0, number - 1)]
+
+    def _open(self, number: int) -> list[bytes]:
+        """Make a packed leaf a list, and pack the one that has been open longest."""
+        if len(self._opened) >= OPEN_LEAVES and (oldest := self._opened.popleft()):
+            self._leaves[bisect_right(self._fences, oldest[0])] = _packed(oldest)
+        leaf = self._leaves[number] = self._read(number)
+        self._opened.append(leaf)
+        return leaf
+
+
+class Runs:
+    """Entries that are gathered in any order and given back in theirs, with no long step.
+
+    To add entries that ascend takes a third of the time: their leaf is open.
+    """
+
+    def __init__(self) -> None:
+        self._runs: list[deque[bytes]] = []
+        self._latest: list[bytes] = []
+
+    def extend(self, entries: list[bytes]) -> None:
+        """Gather some more."""
+        self._latest += entries
+        if len(self._latest) >= RUN_ENTRIES:
+            run, self._latest = sorted(self._latest), []
+            self._runs.append(deque(
+                _encode(run[at : at + LEAF_ENTRIES]) for at in range(0, len(run), LEAF_ENTRIES)
+            ))
+
+    def drain(self, size: int) -> Iterator[list[bytes]]:
+        """Yield them so many at a time, letting go of what was yielded."""
+        merged = merge(sorted(self._latest), *map(_drained, self._runs))
+        while entries := list(islice(merged, size)):
+            yield entries
+
+
+def _drained(run: deque[bytes]) -> Iterator[bytes]:
+    return chain.from_iterable(_decode(run.popleft()) for _ in range(len(run)))

@@ -1,0 +1,98 @@
+"""What a write does to the indexes: all keys are computed and checked before one is entered."""
+
+from __future__ import annotations
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_store.indexes.arrays import refusal
+from psdb_store.indexes.builds import keys_or_none, lenient_keys
+from psdb_store.indexes.index import Index, duplicate_key_error
+from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.records.collection import Collection
+
+
+def plan_keys(
+    c: Collection, doc: Document, rid: int
+) -> list[tuple[Index, list[bytes], MultikeyPaths | None]]:
+    """Compute a new document's keys in every index, and check that it may have them."""
+    planned = []
+    for index in c.secondary:
+        if not index.ready:
+            planned.append((index, *lenient_keys(index, doc, rid)))
+            continue
+        keys, paths = index.keys_and_paths(doc)
+        refused = refusal(index, doc, paths)
+        if refused is not None:
+            raise refused
+        if index.unique or index.prepare_unique:
+            taken = index.conflict(keys, rid)
+            if taken is not None:
+                raise duplicate_key_error(c.ns, index, doc, taken)
+        planned.append((index, keys, paths))
+    return planned
+
+
+def plan_change(
+    c: Collection, old_doc: Document, doc: Document, rid: int
+) -> list[tuple[Index, list[bytes], list[bytes], MultikeyPaths | None]]:
+    """Compute which keys of every index go and come when a document changes."""
+    planned = []
+    for index in c.secondary:
+        if not index.ready:
+            old_keys = keys_or_none(index, old_doc)
+            keys, paths = lenient_keys(index, doc, rid)
+        elif index.is_untouched(old_doc, doc):
+            continue
+        else:
+            old_keys, old_paths = index.keys_and_paths(old_doc)
+            keys, paths = index.keys_and_paths(doc)
+            refused = refusal(index, doc, paths)
+            if refused is not None and refusal(index, old_doc, old_paths) is None:
+                raise refused
+        if keys == old_keys:
+            continue
+        before, now = frozenset(old_keys), frozenset(keys)
+        added = [one for one in keys if one not in before]
+        if index.ready and (index.unique or index.prepare_unique):
+            taken = index.conflict(added, rid)
+            if taken is not None:
+                raise duplicate_key_error(c.ns, index, doc, taken)
+        planned.append((index, [one for one in old_keys if one not in now], added, paths))
+    return planned
+
+
+def takes_batches(index: Index) -> bool:
+    """Tell whether `enter_all` asks all that there is to ask of an index."""
+    return index.ready and index.kind in ("btree", "hashed")
+
+
+def enter_all(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
+    """Enter new documents; False, with nothing done, when an index refuses one."""
+    try:
+        planned = [(index, *_entries(index, rids, docs)) for index in indexes]
+    except MongoError:
+        return False
+    for index, entries, _ in planned:
+        if index.unique or index.prepare_unique:
+            keys = [entry[:-8] for entry in entries]
+            if len(set(keys)) < len(keys) or index.conflict(keys, 0) is not None:
+                return False
+    for index, entries, arrays in planned:
+        for paths in arrays:
+            index.note_paths(paths)
+        index.add_all(entries)
+    return True
+
+
+def _entries(
+    index: Index, rids: list[int], docs: list[Document]
+) -> tuple[list[bytes], list[MultikeyPaths]]:
+    """Compute the entries of documents, and where they have arrays."""
+    entries = index.simple_entries(docs, rids)
+    if entries is not None:
+        return entries, []
+    made = list(map(index.key_maker, docs))
+    return [
+        key + rid.to_bytes(8, "big")
+        for rid, (keys, _) in zip(rids, made, strict=True) for key in keys
+    ], [paths for _, paths in made if paths is not None]
