@@ -93,6 +93,7 @@ OPTIONS: Final[dict[str, Callable[[Any, str], list[str]]]] = {
     "net.bindIpAll": _switch("--bind_ip_all", True),
     "net.compression.compressors": _flag("--networkMessageCompressors"),
     "net.maxIncomingConnections": _flag("--maxConns"),
+    "net.sharedPort": _flag("--sharedPort"),
     "net.metricsPort": _flag("--metricsPort"),
     "net.port": _flag("--port"),
     "net.tls.mode": _flag("--tlsMode"),

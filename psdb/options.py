@@ -44,7 +44,7 @@ STORAGE_FLAGS: Final = (
 _COUNTS: Final = {
     "configsvrs": "config servers",
     "replicas": "members of each shard, or of the replica set",
-    "routers": "routers, or auto: one for each core",
+    "routers": "routers, or auto: one for each core, with a shared port",
     "shards": "shards",
 }
 
@@ -87,13 +87,17 @@ class _SetParameter(argparse.Action):
         setattr(namespace, self.dest, chosen)
 
 
+class ByCores(int):
+    """The number of routers that `--routers auto` stands for."""
+
+
 def _routers(text: str) -> int:
     if text != "auto":
         if not text.lstrip("-").isdecimal():
             raise argparse.ArgumentTypeError(f"invalid int value: {text!r}")
         return int(text)
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
-    return min(cores or 1, 8)
+    return ByCores(min(cores or 1, 8))
 
 
 def _port(text: str) -> int:
@@ -255,6 +259,9 @@ def build_parser() -> argparse.ArgumentParser:
     _server_flags(router, "router")
     router.add_argument("--configdb", required=True, type=_address, metavar="HOST:PORT",
                         help="the config server")
+    for one in (up, router):
+        one.add_argument("--sharedPort", type=_port, metavar="PORT",
+                         help="a port of all routers together, for clients with loadBalanced=true")
 
     for name, text in (("shardsvr", "start a shard (mongod --shardsvr)"),
                        ("configsvr", "start a config server (mongod --configsvr)")):
@@ -381,6 +388,8 @@ def parse(argv: list[str]) -> argparse.Namespace:
         except ValueError as error:
             parser.error(str(error))
         options.auth = options.auth or options.first_user is not None
+    if options.command == "router" and options.sharedPort == 0:
+        parser.error("--sharedPort 0 names no port that other routers could share")
     if options.command in DEFAULT_PORTS:
         _check_security(parser, options)
     if options.command == "up":
@@ -388,6 +397,8 @@ def parse(argv: list[str]) -> argparse.Namespace:
             shape_of(options).check()
         except ValueError as error:
             parser.error(str(error))
+        if options.sharedPort is not None and (options.replset or shape_of(options).is_one_process):
+            parser.error("--sharedPort needs routers that are processes of their own: --routers 2")
         if options.logpath and not shape_of(options).is_one_process:
             parser.error("--logpath does not go with several processes: each has its log in "
                          "the dbpath")
@@ -433,6 +444,8 @@ def as_document(options: argparse.Namespace, argv: list[str]) -> Document:
             "compressors": [] if compressors == "disabled" else compressors.split(","),
         },
     }
+    if getattr(options, "sharedPort", None):
+        document["net"]["sharedPort"] = options.sharedPort
     if options.tls is not None:
         document["net"]["tls"] = tls_options.as_document(options)
     if options.verbose or options.quiet:

@@ -253,6 +253,8 @@ async def _listen(server: Server, options: argparse.Namespace, front: Node) -> i
     port = options.port
     for address in addresses:
         port = await server.listen(address.strip(), port)
+        if options.command == "router" and options.sharedPort:
+            await server.listen(address.strip(), options.sharedPort, shared=True)
     if options.metricsPort is not None:
         await metrics.listen(front, [one.strip() for one in addresses], options.metricsPort)
     return int(port)

@@ -11,6 +11,7 @@ import asyncio
 import signal
 import socket
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +23,7 @@ from psdb.dashboard import child as dashboard
 from psdb.fork_server import Child, ForkServer, Main
 from psdb.key_file import KeyFileError, read_keys
 from psdb.layout import HOST, Layout, Process, Shape
-from psdb.options import STORAGE_FLAGS
+from psdb.options import STORAGE_FLAGS, ByCores
 from psdb.signals import stop_signals
 from psdb.tls_options import arguments_of
 from psdb_wire.greeting import as_server
@@ -46,6 +47,7 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     dbpath = Path(options.dbpath).absolute()
     try:
         layout = Layout.plan(dbpath, shape, options.port, free_port)
+        options.sharedPort = _shared_port(options, layout)
         layout.write(real_world().secrets)
         if options.keyFile is None and layout.key_file.exists():
             options.keyFile = str(layout.key_file)
@@ -73,6 +75,22 @@ def free_port() -> int:
         return port
 
 
+def _shared_port(options: argparse.Namespace, layout: Layout) -> int | None:
+    """Return the port of all routers: as it is asked for, or a free one.
+
+    It is tried first, since the system would let the routers of two clusters share one.
+    """
+    taken = [process.port for process in layout.processes]
+    asked: int | None = options.sharedPort
+    if asked is None and (options.replset or not isinstance(options.routers, ByCores)):
+        return None
+    port = asked or next(one for one in iter(free_port, 0) if one not in taken)
+    if port not in taken:
+        with suppress(OSError), socket.create_server((HOST, port)):
+            return port
+    raise ValueError(f"--sharedPort {port}: the port is taken")
+
+
 def command_line(options: argparse.Namespace, layout: Layout, process: Process) -> list[str]:
     """Return the arguments of `psdb` for one process."""
     arguments = [process.role, "--port", str(process.port), "--supervised",
@@ -97,6 +115,7 @@ def command_line(options: argparse.Namespace, layout: Layout, process: Process) 
         if getattr(options, flag) is not None:
             arguments += [f"--{flag}", str(getattr(options, flag))]
     if process.role == "router":
+        arguments += ["--sharedPort", str(options.sharedPort)] if options.sharedPort else []
         return [*arguments, "--configdb", layout.set_address("config")]
     for flag in STORAGE_FLAGS:
         value = getattr(options, flag)
@@ -186,6 +205,9 @@ class _Supervisor:
         uri = self._layout.uri
         more = ("&" if "?" in uri else "?") + "tls=true" if secure else ""
         sys.stdout.write(f"PSDB is ready: {uri}{more}\n")
+        if self._options.sharedPort:
+            shared = f"mongodb://{HOST}:{self._options.sharedPort}/?loadBalanced=true"
+            sys.stdout.write(f"All routers behind one port: {shared}{'&tls=true' * secure}\n")
         sys.stdout.flush()
         await dashboard.serve_until(self._stopping, self._options, self._layout.uri)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -25,7 +26,9 @@ from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalogue.chunk_map import ChunkMap
 from psdb_router.catalogue.routing_table import RoutingTable, Target
 from psdb_router.commands.direct import direct_routes, hand_over, may, shard_here
+from psdb_router.commands.relay import may_relay, relay
 from psdb_router.commands.table import ROUTER_COMMANDS
+from psdb_router.pins import Pins
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.reads.cursor_owners import CursorOwners
 from psdb_router.servers.shards import LocalShard, Shard
@@ -45,6 +48,7 @@ from psdb_world.ports import World
 PING_SECONDS: Final = 10.0
 NAME_SECONDS: Final = 0.05
 REFRESH_SECONDS: Final = 300.0
+RELEASE_SECONDS: Final = 1.0
 SESSIONS_AT_ONCE: Final = 10_000
 
 
@@ -89,6 +93,8 @@ class Router(Node):
         self._latest_time = 0
         self._refreshed = world.clock.monotonic()
         self.transactions = RoutedTransactions(self)
+        self.releases: list[asyncio.Task[None]] = []
+        """Under way for connections that are gone; see `Pins`."""
         self.compose(
             Road(layers=(Layer("time limit", in_time, runs_here),)),
             Road(layers=(Layer("transaction", as_part, is_statement),)),
@@ -105,17 +111,22 @@ class Router(Node):
                 reply = await hand_over(self, route, target, connection, message, body)
                 if reply is not None:
                     return reply
-        return await super().answer(connection, message, body)
+        answer = await super().answer(connection, message, body)
+        if connection.is_balanced and type(answer) is bytes:
+            Pins.of(self, connection).note(answer)
+        return answer
 
     def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:
-        """Return the lane of the shard of this process that a precedent's requests are for."""
+        """Return the lane to the shard that a precedent's requests are for."""
         if known.name == "ping":
             return super().lane(known, routed)
         if known.name == "commitTransaction":
             return partial(express.commit, self)
         target = self.routing.known(known.db, known.target)
-        if type(target) is not Target or type(target.channel) is not LocalShard:
+        if type(target) is not Target:
             return None
+        if type(target.channel) is not LocalShard:
+            return partial(relay, self) if may_relay(known) else None
         shard = target.channel.node
         lane = None if shard is None else shard.lane(known, target.routed)
         if lane is None or known.generic.autocommit is None:
@@ -161,6 +172,9 @@ class Router(Node):
     async def stop(self) -> None:
         """Stop serving, then give up the ways to the shards."""
         await super().stop()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RELEASE_SECONDS):
+                await asyncio.gather(*self.releases)
         await self.routing.close()
 
     async def _report(self) -> None:

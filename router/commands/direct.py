@@ -104,22 +104,24 @@ async def hand_over(
     operations.passed_on(connection)
     assert reply is not None, "the command wants a reply"
     lsid = None if message.generic is None else message.generic.lsid
-    if reply[25:37] == NOT_OK:
-        if bson_codec.decode(reply[BODY_AT:]).get("code") in RETURNED_CODES:
-            return None
-    elif route.opens_cursor:
+    if is_sent_back(reply, written=route.written):
+        return None
+    if route.opens_cursor:
         cursor = None if body.get("singleBatch") is True else read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
             router.owners.remember(cursor[0], target.channel, lsid)
-    elif route.written:
-        if b"\x04writeErrors\x00" in reply and _is_to_be_sent_again(reply):
-            return None
+    elif route.written and reply[25:37] != NOT_OK:
         operations.counters.statements[route.name] += 1
     if lsid is not None:
         router.sessions.note(lsid)
     return reply
 
 
-def _is_to_be_sent_again(reply: bytes) -> bool:
-    errors = bson_codec.decode(reply[BODY_AT:])["writeErrors"]
+def is_sent_back(reply: bytes, *, written: bool) -> bool:
+    """Tell whether a shard leaves a read, or a write of one statement, to the router."""
+    if reply[25:37] == NOT_OK:
+        return bson_codec.decode(reply[BODY_AT:]).get("code") in RETURNED_CODES
+    if not written or b"\x04writeErrors\x00" not in reply:
+        return False
+    errors = bson_codec.decode(reply[BODY_AT:]).get("writeErrors", ())
     return any(row.get("code") in AGAIN_CODES for row in errors)

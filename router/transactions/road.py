@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_router.pins import Pins
 from psdb_router.servers.requests import router_of
 from psdb_router.transactions.sessions import RoutedTransaction, code_of, with_token
 from psdb_server.command import Command, Request
@@ -23,6 +24,8 @@ def as_part(run: Run) -> Run:
     async def part(request: Request) -> Any:
         transactions = router_of(request).transactions
         transaction = request.op.transaction = await transactions.enter(request)
+        if request.connection.is_balanced:
+            Pins.of(transaction.router, request.connection).transaction = transaction
         try:
             reply = await _once_more_if_too_early(request, transaction, run)
         except MongoError as error:

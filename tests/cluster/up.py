@@ -84,6 +84,10 @@ class Cluster:
         self.uri = line.removeprefix("PSDB is ready: ").strip()
         self.ready_seconds = time.monotonic() - began
 
+    def read_shared_uri(self) -> str:
+        """Return the connection string of the routers' shared port, which it prints next."""
+        return self.process.stdout.readline().removeprefix("All routers behind one port: ").strip()
+
     def errors(self) -> str:
         """Return what it wrote beside the connection string."""
         return (self.dbpath.parent / f"{self.dbpath.name}.err").read_text(encoding="utf-8")
