@@ -34,6 +34,7 @@ from servers import Server  # noqa: E402
 
 ROUNDS = 15
 SCAN_DOCUMENTS = 100_000
+MEMORY = Path("/dev/shm")
 GATES = {"ping": 1.3, "find_one": 1.6, "insert_one": 2.5}
 
 
@@ -66,6 +67,12 @@ def measure(null: Side, psdb: Side, name: str, count: int, rounds: int) -> dict[
         figures["psdb"].append(timed(getattr(psdb, name), count))
     null_us, psdb_us = (statistics.median(figures[side]) for side in ("null", "psdb"))
     return {"null_us": null_us, "psdb_us": psdb_us, "ratio": psdb_us / null_us}
+
+
+def measure_in_memory(null: Side, rounds: int) -> dict[str, float]:
+    """Time single inserts into a server whose files are on a memory file system."""
+    with tempfile.TemporaryDirectory(dir=MEMORY) as name, Server.up(Path(name, "data")) as server:
+        return measure(null, Side(server.port), "insert_one", 600, rounds)
 
 
 def measure_scan(psdb: Side) -> dict[str, float]:
@@ -166,9 +173,12 @@ def main() -> None:
                 psdb.fill()
                 for operation, count in (
                     ("ping", 1500), ("find_one", 1000), ("insert_one", 600), ("insert_many", 5),
+                    ("insert_5000", 2),
                 ):
                     results[operation] = measure(null, psdb, operation, count, rounds)
                 results["filtered_scan"] = measure_scan(psdb)
+            if MEMORY.is_dir():
+                results["insert_in_memory"] = measure_in_memory(null, rounds)
         finally:
             process.terminate()
             process.wait()

@@ -48,9 +48,12 @@ class Side:
         self.next_point = (self.next_point + 1) % POINTS
         self.db.points.update_one({"_id": self.next_point}, {"$inc": {"n": 1}})
 
-    def insert_many(self) -> None:
+    def insert_5000(self) -> None:
+        self.insert_many(5000)
+
+    def insert_many(self, count: int = 1000) -> None:
         first = self.next_id
-        self.next_id += 1000
+        self.next_id += count
         self.db.batches.insert_many(
-            [{"_id": i, "name": "Ada", "n": i} for i in range(first, first + 1000)]
+            [{"_id": i, "name": "Ada", "n": i} for i in range(first, first + count)]
         )

@@ -41,6 +41,19 @@ PEERS: Final = """
 second of sixteen client processes that find and insert. mongo-java-server 1.47 has no log and no
 sessions, which spares the driver work too: its single requests take about the null server's time.
 """
+CORES: Final = """
+## A second core
+
+`.venv/bin/python bench/cores.py`: requests a second of sixteen threads. Members: from the primary,
+and with `readPreference=nearest`. Routers: through one, and through the shared port of two. Client,
+routers and shards share the two cores, so small requests gain nothing.
+"""
+FOOTPRINT: Final = """
+## A million documents
+
+`.venv/bin/python bench/footprint.py c3f0074=TREE`: documents of three fields in `psdb up`, in turns
+with that commit. Bytes are resident memory; a start is that of the whole process.
+"""
 WRITERS: Final = """
 ## Many writers
 
@@ -112,6 +125,8 @@ OPERATIONS: Final = {
     "find_one": "`find_one` by `_id`",
     "insert_one": "`insert_one`, on disk when it returns",
     "insert_many": "`insert_many` of 1,000 documents",
+    "insert_5000": "`insert_many` of 5,000 documents",
+    "insert_in_memory": "`insert_one` on a memory file system",
 }
 
 
@@ -126,6 +141,7 @@ def page() -> str:
     return "".join((
         HEAD.format(machine=results["machine"]),
         _requests(results), _peers(read("peers")), _writers(read("replica_set")),
+        _cores(read("cores")), _footprint(read("footprint")),
         _transactions(read("transactions")), _storage(read("storage")),
         _pipelines(read("pipelines")), _filters(read("filters")), _coming_back(read("come_back")),
         _streams(read("streams")),
@@ -145,7 +161,7 @@ def _requests(results: Figures) -> str:
     rows = [
         [title, f"{results[name]['null_us']:,.0f} µs", f"{results[name]['psdb_us']:,.0f} µs",
          f"{results[name]['ratio']:.1f}"]
-        for name, title in OPERATIONS.items()
+        for name, title in OPERATIONS.items() if name in results
     ]
     start, scan = results["start"], results["filtered_scan"]
     return REQUESTS + table("operation | null server | PSDB | ratio", rows) + (
@@ -160,6 +176,18 @@ def _peers(results: Figures) -> str:
     calls = ("ping", "find_one", "insert_one", "update_one", "insert_many", "load")
     rows = [[name, *(f"{row[call]:,}" for call in calls)] for name, row in results.items()]
     return PEERS + table(f"server | {' | '.join(calls[:-1])} of 1,000 | 16 clients", rows)
+
+
+def _cores(results: Figures) -> str:
+    rows = [
+        [name, f"{one:,}", f"{two:,}", f"{two / one:.1f}"] for name, (one, two) in results.items()
+    ]
+    return CORES + table("work | one | two | ratio", rows)
+
+
+def _footprint(results: Figures) -> str:
+    rows = [[name, *(f"{tree[name]:,}" for tree in results.values())] for name in results["PSDB"]]
+    return FOOTPRINT + table(" | ".join(("measured", *results)), rows)
 
 
 def _writers(results: Figures) -> str:

@@ -1,0 +1,109 @@
+"""What a million documents cost: memory, the time of a start, and of loading them.
+
+    .venv/bin/python bench/footprint.py [NAME=TREE]
+
+TREE is another work tree with its own `.venv`, measured in turns. Results: `bench/footprint.json`.
+"""
+
+from __future__ import annotations
+
+import json
+import statistics
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+sys.path[:0] = [str(ROOT / "tests")]
+
+from sides import Side, timed  # noqa: E402
+
+from servers import RawClient, Server  # noqa: E402
+
+RESULTS = Path(__file__).with_suffix(".json")
+DOCUMENTS = 1_000_000
+BATCH = 5000
+CONNECTIONS = 800
+STARTS = 3
+
+
+class Tree:
+    """One program's server, and all that was measured of it."""
+
+    def __init__(self, server: Server) -> None:
+        self.server = server
+        self.side = Side(server.port)
+        self.seen: dict[str, list[float]] = {}
+        self.empty = server.resident_bytes()
+
+    def note(self, name: str, value: float) -> None:
+        self.seen.setdefault(name, []).append(value)
+
+    def connect(self) -> None:
+        clients = [RawClient(("127.0.0.1", self.server.port)) for _ in range(CONNECTIONS)]
+        for client in clients:
+            client.command({"hello": 1, "$db": "admin"})
+        self.note("bytes a connection", (self.server.resident_bytes() - self.empty) / CONNECTIONS)
+        for client in clients:
+            client.close()
+
+    def load(self, first: int) -> None:
+        rows = [
+            {"_id": n, "k": n * 7919 % 100_003, "name": f"customer {n:07}"}
+            for n in range(first, first + BATCH)
+        ]
+        self.note("µs to insert one", timed(lambda: self.side.db.c.insert_many(rows), 1) / BATCH)
+
+    def restart(self, name: str) -> None:
+        self.side.client.admin.command("fsync")
+        self.side.client.close()
+        self.server.stop()
+        self.note(name, timed(self.server.start, 1) / 1e6)
+        self.side = Side(self.server.port)
+
+    def index(self) -> None:
+        """Read all documents in, then build an index."""
+        for _ in self.side.db.c.find_raw_batches(batch_size=1000):
+            pass
+        full = self.server.resident_bytes()
+        self.note("bytes a document", (full - self.empty) / DOCUMENTS)
+        self.note("s to build an index", timed(lambda: self.side.db.c.create_index("k"), 1) / 1e6)
+        self.note("bytes an index entry", (self.server.resident_bytes() - full) / DOCUMENTS)
+
+
+def measure(trees: list[Tree]) -> None:
+    """Take all of them through each step in turns."""
+    for tree in trees:
+        tree.connect()
+    for first in range(0, DOCUMENTS, BATCH):
+        for tree in trees:
+            tree.load(first)
+    for tree in trees * STARTS:
+        tree.restart("s to start")
+    for tree in trees:
+        tree.index()
+    for tree in trees * STARTS:
+        tree.restart("s to start with the index")
+
+
+def main() -> None:
+    """Measure, and write the medians."""
+    paths = {"PSDB": str(ROOT)} | dict(one.split("=") for one in sys.argv[1:])
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        trees = {
+            name: Tree(stack.enter_context(Server.up(folder / name, tree=Path(path))))
+            for name, path in paths.items()
+        }
+        measure(list(trees.values()))
+    found = {
+        name: {row: round(statistics.median(values), 1) for row, values in tree.seen.items()}
+        for name, tree in trees.items()
+    }
+    RESULTS.write_text(json.dumps(found, indent=1) + "\n")
+    print(found)
+
+
+if __name__ == "__main__":
+    main()
