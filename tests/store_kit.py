@@ -156,9 +156,16 @@ def check_consistent(engine: Engine) -> None:
             assert not c.tombstones
 
 
-def check_lines(disk: SimDisk) -> None:
-    """Assert that every line of every file is JSON on its own."""
-    for path, data in disk.files().items():
+def check_lines(disk: SimDisk, *, running: bool = False) -> None:
+    """Assert that every line of every file is JSON on its own.
+
+    Only the newest segment of a store that is running may end in blanks.
+    """
+    files = disk.files()
+    if running:
+        newest = max(path for path in files if "/journal/" in path and path.endswith(".jsonl"))
+        files[newest] = files[newest].rstrip(b" ")
+    for path, data in files.items():
         if path.endswith(".lock"):
             continue
         assert data.endswith(b"\n") or not data, path

@@ -57,7 +57,7 @@ FAULTS: tuple[Fault, ...] = (
     _by_both(
         "a checkpoint forgets what is prepared",
         "store.test_prepared:test_it_keeps_records_keys_and_numbers_until_it_is_decided:clean",
-        PREPARED, "            for one in self._known.values()\n        ]\n",
+        PREPARED, "            for one in self.known.values()\n        ]\n",
         "            for one in ()\n        ]\n",
     ),
     _by_both(

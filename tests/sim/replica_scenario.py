@@ -556,7 +556,7 @@ class ReplicaScenario(Trial):
         await client.close()
         for node in self.nodes:
             check_consistent(node.member.engine)
-            check_lines(node.machine.disk)
+            check_lines(node.machine.disk, running=True)
 
     def present(self) -> list[SimNode]:
         """Return the members by the primary's configuration; others may be out of the set."""

@@ -396,7 +396,7 @@ class Scenario(Trial):
         await client.close()
         for node in (self.cluster.shard, self.cluster.config):
             check_consistent(node.member.engine)
-            check_lines(node.machine.disk)
+            check_lines(node.machine.disk, running=True)
 
     async def check_groups(self, client: SimClient, state: State) -> None:
         """Have the shard count by group what was read document by document."""

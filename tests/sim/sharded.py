@@ -731,7 +731,7 @@ class ShardedScenario(ReplicaScenario):
         for node in self.nodes:
             node.member.engine.keep_history(0)  # which the reads at one moment have made it keep
             check_consistent(node.member.engine)
-            check_lines(node.machine.disk)
+            check_lines(node.machine.disk, running=True)
 
     def members(self) -> list[SimNode]:
         """Return the members of all sets; a machine that was taken out of its set hears nothing."""

@@ -77,7 +77,7 @@ class Set:
         node = next(node for node in self.nodes if node.name == name)
         for path, data in sorted(node.machine.disk.files().items()):
             if "/journal/" in path:
-                lines = [orjson.loads(line) for line in data.splitlines()]
+                lines = [orjson.loads(line) for line in data.rstrip(b" ").splitlines()]
                 segments.append(lines[0]["format"])
                 entries += [line.get("v", 1) for line in lines if "index" in line]
         return segments, entries

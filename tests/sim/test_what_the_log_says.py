@@ -22,7 +22,7 @@ def said(node: SimNode) -> dict[str, list[tuple[Any, ...]]]:
     for path, data in sorted(node.machine.disk.files().items()):
         if "/journal/" not in path:
             continue
-        for line in data.splitlines():
+        for line in data.rstrip(b" ").splitlines():
             entry = orjson.loads(line)
             for effect in entry.get("effects", ()):
                 if effect["op"] != "c":
