@@ -184,7 +184,6 @@ class Network:
         self.name = f"psdb{os.getpid()}"
         self.hub = f"{self.name}-hub"
         self.services: dict[str, Service] = {}
-        self._made_data: list[Path] = []
         for name, spec in services.items():
             self.declare(name, spec)
 
@@ -195,10 +194,8 @@ class Network:
         return service
 
     def __enter__(self) -> Self:
-        for path in (Path("/data"), Path("/data/db")):
-            if not path.exists():
-                path.mkdir()
-                self._made_data.append(path)
+        # The empty mount point stays: the network of another test process may be using it.
+        Path("/data/db").mkdir(parents=True, exist_ok=True)
         ip("netns", "add", self.hub)
         ip("link", "add", "bridge", "type", "bridge", inside=self.hub)
         ip("link", "set", "bridge", "up", inside=self.hub)
@@ -225,8 +222,6 @@ class Network:
         for service in self.services.values():
             service.remove()
         subprocess.run(["ip", "netns", "del", self.hub], capture_output=True)
-        for path in reversed(self._made_data):
-            path.rmdir()
 
     def __getitem__(self, name: str) -> Service:
         return self.services[name]
