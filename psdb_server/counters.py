@@ -37,7 +37,7 @@ class Counters:
     """
 
     def __init__(self) -> None:
-        # To add to a `Counter` takes three times as long, and every request does.
+        # Every request adds to these, which is slower with a `Counter`.
         self.begun: defaultdict[str, int] = defaultdict(int)
         self.failed: Counter[str] = Counter()
         self.micros: defaultdict[str, int] = defaultdict(int)

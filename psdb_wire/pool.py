@@ -240,8 +240,7 @@ class ConnectionPool:
             return
         connection.idle_since = asyncio.get_running_loop().time()
         self._idle.append(connection)
-        if any(self._waiters.values()):
-            self._assign()
+        self._assign()
         if self._idle_seconds_max is not None:
             self._prune(connection.idle_since - self._idle_seconds_max)
 
@@ -261,8 +260,7 @@ class ConnectionPool:
     # -- I/O ----------------------------------------------------------------------------------
 
     async def _request(self, message: bytes, lane: Lane) -> bytes:
-        is_free = lane is not Lane.PATIENT and not any(self._waiters.values())
-        connection = (self._take_idle() if is_free else None) or await self._acquire(lane)
+        connection = await self._acquire(lane)
         try:
             return await connection.request(message)
         finally:

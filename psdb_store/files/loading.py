@@ -198,7 +198,7 @@ class _Loader:
         self._at = at
         self._lazy = lazy
         self._offset = 0
-        self._resident: list[Record] = []
+        self._resident: dict[int, Record] = {}
         self._rids: list[int] = []
         self._id_keys: list[bytes] = []
         self._indexes = [one for one in c.indexes.values() if not isinstance(one, IdIndex)]
@@ -263,7 +263,7 @@ class _Loader:
         else:
             raw, doc, plain = read_document(value, forms)
             record = Record(rid, raw, self._at, doc=None if plain else NOT_PLAIN, home=self._home)
-            self._resident.append(record)
+            self._resident[rid] = record
         self._rids.append(rid)
         self._id_keys.append(self._c.key_of(doc, rid))
         if self._indexes:
@@ -322,7 +322,7 @@ class _Loader:
         if self._unfit:
             raise next(iter(self._unfit.values()))
         records = self.records
-        resident = [record for record in self._resident if records.get(record.rid) is record]
+        resident = [one for rid, one in self._resident.items() if records.get(rid) is one]
         if not self._lazy:
             data_size_bytes = sum([len(record.raw) for record in resident])
         self._home.settle_all(resident, len(records), data_size_bytes)

@@ -21,6 +21,7 @@ from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 
 _TURNS: Final = 16
 """Turns of the loop within one slice. A write takes several turns, and keys of a document (words,
@@ -91,10 +92,9 @@ def _entries_of(index: Index, c: Collection, rid: int) -> list[bytes]:
         assert index.skipped is not None
         index.skipped[rid] = None
         return []
-    if paths is not None:
-        index.note_paths(paths)
+    index.note_paths(paths)
     tail = rid.to_bytes(8, "big")
-    return [keys[0] + tail] if len(keys) == 1 else [key + tail for key in keys]
+    return [key + tail for key in keys]
 
 
 def _note_conflicts(index: Index, entries: list[bytes]) -> None:
@@ -170,13 +170,17 @@ def abandon(c: Collection, index: Index) -> None:
 
 def index_entries(c: Collection, index: Index) -> list[bytes]:
     """Compute an index's entries for all records at once."""
+    return [one for records in c.batches(YIELD_DOCUMENTS) for one in record_entries(index, records)]
+
+
+def record_entries(index: Index, records: list[Record]) -> list[bytes]:
+    """Compute the entries of some records, and note where they have arrays."""
     entries: list[bytes] = []
-    for records in c.batches(YIELD_DOCUMENTS):
-        for record in records:
-            keys, paths = index.keys_and_paths(record.peek())
-            index.note_paths(paths)
-            tail = record.rid.to_bytes(8, "big")
-            entries += [one + tail for one in keys]
+    for record in records:
+        keys, paths = index.keys_and_paths(record.peek())
+        index.note_paths(paths)
+        tail = record.rid.to_bytes(8, "big")
+        entries += [one + tail for one in keys]
     return entries
 
 

@@ -1,7 +1,7 @@
 """The ordered set of an index's entries: a B+ tree of two levels whose leaves are packed.
 
 A `bytes` object and its place in a list take three times as much as a usual entry. So a leaf is one
-piece of MessagePack, which C takes apart in a microsecond or two. Only the leaves that were last
+piece of MessagePack, which C takes apart in one call. Only the leaves that were last
 written are lists, and those of long keys, where packing would save little and copy much.
 
 Invariant: `_fences[n]` is above all entries of leaf n, and none of leaf n + 1 is below it.
@@ -142,7 +142,7 @@ class Entries:
 class Runs:
     """Entries that are gathered in any order and given back in theirs, with no long step.
 
-    To add entries that ascend takes a third of the time: their leaf is open.
+    Entries that ascend find their leaf open.
     """
 
     def __init__(self) -> None:

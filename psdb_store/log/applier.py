@@ -25,7 +25,7 @@ from bson.timestamp import Timestamp
 from psdb_base.extjson import from_json
 from psdb_base.session_id import SessionId
 from psdb_store.failures import unknown_kind
-from psdb_store.indexes.builds import index_entries
+from psdb_store.indexes.builds import index_entries, record_entries
 from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
@@ -99,10 +99,7 @@ class Applier:
                 continue
             runs = Runs()
             for records in c.batches(slice_documents):
-                for record in records:
-                    keys, paths = index.keys_and_paths(record.peek())
-                    index.note_paths(paths)
-                    runs.extend([key + record.rid.to_bytes(8, "big") for key in keys])
+                runs.extend(record_entries(index, records))
                 await asyncio.sleep(0)
             for entries in runs.drain(slice_documents):
                 index.add_all(entries)

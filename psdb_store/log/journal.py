@@ -236,9 +236,8 @@ class Journal:
         self._writes += 1
         note = local_line(self._noted, self.commit())
         offset = segment.size + len(note)
-        for line in lines:
-            segment.mark(first, offset)
-            first += 1
+        for index, line in enumerate(lines, first):
+            segment.mark(index, offset)
             offset += len(line)
         segment.size = offset
         return b"".join([note, *lines])

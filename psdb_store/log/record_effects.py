@@ -37,7 +37,7 @@ def _update(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     old = c.records[effect["rid"]]
     if "diff" in effect:
         plain = old.is_plain and EXACT not in effect["diff"]
-        raw = encode(differences.apply(old.peek(), from_json(effect["diff"])))
+        raw = encode(differences.apply(old.document(), from_json(effect["diff"])))
     else:
         raw, _, plain = read_document(effect["o"])
     new = Record(old.rid, raw, at, old, doc=None if plain else NOT_PLAIN)

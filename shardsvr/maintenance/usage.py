@@ -47,7 +47,7 @@ class Usage:
         self._places: dict[tuple[str, int, bool], int] = {}
 
     def add(self, command: str, micros: int) -> None:
-        """Count one operation; many at a time cost a third each."""
+        """Count one operation; the sums are made for many at a time."""
         self._fresh.append((command, micros))
         if len(self._fresh) >= _FRESH_MAX:
             self._sum_up()
