@@ -237,7 +237,14 @@ class Node:
         if not self.sessions.renew(known.lsid):
             return None
         self.operations.counters.begun["ping"] += 1
-        return replies.success(known.request_id, b"", self.reply_times())
+        return self.success(known.request_id, b"")
+
+    def success(self, request_id: int, elements: bytes) -> bytes:
+        """Return the message that answers a request of a lane now."""
+        now = self.clock.number
+        return replies.success(
+            request_id, elements, now, self.operation_time(None), self.proofs.prove(now)
+        )
 
     async def handle(
         self, connection: Connection, message: Message

@@ -23,7 +23,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.generic import Generic
 from psdb_server.replies import OK_ELEMENT, close_body
-from psdb_wire.connection import Connection, Result
+from psdb_wire.connection import Connection, Result, Send
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 from psdb_wire.states import Peer
 from psdb_world.hybrid_clock import time_of
@@ -85,6 +85,7 @@ class Precedent:
         elements, statement, lsid, txn_number, request_id: Of the latest request: those fields, and
             the one document of its sequence, both unchecked.
         raw: Its whole message.
+        send: Takes its reply, so that the client goes on while the lane keeps its books.
         after: Its `afterClusterTime`, as a number.
         lane: What answers; None until the node has been asked for one, and when it has closed.
 
@@ -93,9 +94,10 @@ class Precedent:
     __slots__ = (
         "_after", "_constants", "_is_of_server", "_number", "_sequence", "_session", "_tail",
         "_tail_bytes", "_time", "account", "after", "body", "db", "elements", "generic", "head",
-        "lane", "lsid", "name", "node", "ns", "raw", "request_id", "statement", "target",
-        "txn_number", "varying",
+        "lane", "lsid", "name", "node", "ns", "raw", "request_id", "send", "statement",
+        "target", "txn_number", "varying",
     )
+    send: Send
 
     def __init__(
         self, node: Node, connection: Connection, message: Message, body: Document
@@ -216,7 +218,7 @@ class Precedent:
         return time <= self.node.clock.number
 
 
-def follow(connection: Connection, raw: bytes) -> Answer:
+def follow(connection: Connection, raw: bytes, send: Send) -> Answer:
     """Answer a message by a precedent, before anybody has taken it apart."""
     if len(raw) > _MESSAGE_BYTES_MAX:
         return None
@@ -229,6 +231,7 @@ def follow(connection: Connection, raw: bytes) -> Answer:
                 account is None or node.accounts.is_current(account)
             ):
                 lane = known.lane = known.lane or node.lane(known, known.generic.routed)
+                known.send = send
                 if lane is not None and (reply := lane(known, connection)) is not None:
                     node.operations.counters.express += 1
                     return reply
@@ -241,8 +244,10 @@ def handle(node: Node, connection: Connection, message: Message) -> Result | Awa
     """Take a message that has come over a socket down the road; some leave a precedent."""
     if message.flags or message.opcode != OP_MSG or len(message.raw) > _MESSAGE_BYTES_MAX:
         return node.handle(connection, message)
-    if message.compressor is not None and (reply := follow(connection, message.raw)) is not None:
-        return reply
+    if message.compressor is not None:
+        held: list[bytes] = []  # it has yet to be compressed
+        if (reply := follow(connection, message.raw, held.append)) is not None:
+            return held.pop() if held else reply
     connection.unprecedented += 1
     if connection.unprecedented < LEARN_EVERY:
         return node.handle(connection, message)

@@ -18,13 +18,19 @@ from psdb_server.access.time_proofs import Proof
 from psdb_wire.frames import BODY_AT, OP_MSG
 
 OK_ELEMENT: Final = b"\x01ok\x00" + struct.pack("<d", 1.0)
-_EMPTY_SUCCESS_BYTES: Final = len(OK_ELEMENT) + 5
 _HEAD = struct.Struct("<iiii5xi")
 _INT32 = struct.Struct("<i")
 _INT64 = struct.Struct("<q")
 _TIMESTAMP = struct.Struct("<II")
 _BEFORE_TIME: Final = b"\x03$clusterTime\0\x58\0\0\0\x11clusterTime\0"
+_BEFORE_HASH: Final = b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0"
+_BEFORE_KEY: Final = b"\x12keyId\0"
+_BEFORE_OPERATION_TIME: Final = b"\0\0\x11operationTime\0"
 _TIMES: Final = struct.Struct("<31sQ26s20s7sQ17sQ")
+_OK_BEFORE_TIME: Final = OK_ELEMENT + _BEFORE_TIME
+_END: Final = struct.Struct("<43sQ26s20s7sQ17sQx")
+"""How a success ends: `ok`, the times, and the end of the body."""
+_EMPTY_SUCCESS_BYTES: Final = _INT32.size + _END.size
 
 
 def cursor_elements(
@@ -92,8 +98,8 @@ def read_cursor(reply_body: bytes) -> tuple[int, str] | None:
 def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes:
     """Return the `$clusterTime` and `operationTime` elements of a reply, of times as numbers."""
     return _TIMES.pack(
-        _BEFORE_TIME, cluster_time, b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0", proof[0],
-        b"\x12keyId\0", proof[1], b"\0\0\x11operationTime\0", operation_time,
+        _BEFORE_TIME, cluster_time, _BEFORE_HASH, proof[0], _BEFORE_KEY, proof[1],
+        _BEFORE_OPERATION_TIME, operation_time,
     )
 
 
@@ -109,11 +115,15 @@ def read_cluster_time(raw: bytes) -> int:
     return time
 
 
-def success(request_id: int, elements: bytes, times: bytes) -> bytes:
+def success(
+    request_id: int, elements: bytes, cluster_time: int, operation_time: int, proof: Proof
+) -> bytes:
     """Return the whole message that answers a request with some elements, `ok`, and the times."""
-    size = len(elements) + len(times) + _EMPTY_SUCCESS_BYTES
-    head = _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
-    return b"".join((head, elements, OK_ELEMENT, times, b"\0"))
+    size = len(elements) + _EMPTY_SUCCESS_BYTES
+    return _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size) + elements + _END.pack(
+        _OK_BEFORE_TIME, cluster_time, _BEFORE_HASH, proof[0], _BEFORE_KEY, proof[1],
+        _BEFORE_OPERATION_TIME, operation_time,
+    )
 
 
 def close_body(elements: bytes) -> bytes:

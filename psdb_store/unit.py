@@ -30,7 +30,7 @@ from psdb_store.records.sessions import pack_statements
 from psdb_store.records.versions import Applied, undo_effects
 
 if TYPE_CHECKING:
-    from psdb_store.log.log_writer import LogWriter
+    from psdb_store.log.log_writer import Acknowledge, LogWriter
 
 EXACT_PREFIX: Final = b'{"$psdbExact"'
 
@@ -324,9 +324,14 @@ class WriteUnit:
         self._close()
         return index
 
-    def commit_statement(self, session: SessionPart | None) -> None:
-        """Commit the effects of a command's only statement."""
-        self._writer.append_write(self._at, self._effects, self._applied, session, None, self._by)
+    def commit_statement(
+        self, session: SessionPart | None, wall_ms: int, acknowledge: Acknowledge
+    ) -> None:
+        """Commit the only effect of a command's only statement."""
+        (effect,) = self._effects
+        self._writer.append_statement(
+            self._at, wall_ms, effect, self._applied, session, self._by, acknowledge
+        )
         self._open = self._writer.unit_open = False
 
     def _close(self) -> None:
@@ -349,8 +354,8 @@ class WriteUnit:
 
 
 def insert_alone(
-    writer: LogWriter, at: int, c: Collection, raw: bytes, id_key: bytes, line: bytes,
-    session: SessionPart | None,
+    writer: LogWriter, at: int, wall_ms: int, c: Collection, raw: bytes, id_key: bytes, line: bytes,
+    session: SessionPart | None, acknowledge: Acknowledge,
 ) -> bool:
     """Do what a unit of one `insert` of a plain document does to an unsharded collection.
 
@@ -359,11 +364,11 @@ def insert_alone(
     """
     if (
         c.secondary or c.options or c.claims is not None or c.busy is not None or c.dropped
-        or id_key in c.ids or writer.refusal is not None
+        or id_key in c.ids
     ):
         return False
     record = Record(c.next_rid, raw, at)
-    effect = b'%b%d,"o":%b}' % (c.log_insert, record.rid, line)
-    writer.append_write(at, [effect], [(c, record, None)], session, None, "insert")
+    effect, applied = b'%b%d,"o":%b}' % (c.log_insert, record.rid, line), (c, record, None)
+    writer.append_statement(at, wall_ms, effect, [applied], session, "insert", acknowledge)
     c.put(record, id_key, line)
     return True

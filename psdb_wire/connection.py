@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from psdb_base.certificates import Certificate
 from psdb_base.values import Document
@@ -22,6 +22,9 @@ Stream: TypeAlias = AsyncIterator[bytes]
 connection sets the ids, so that each answers the one before."""
 Result: TypeAlias = Reply | Stream
 Handler: TypeAlias = Callable[["Connection", Message], Result | Awaitable[Result]]
+Send: TypeAlias = Callable[[bytes], None]
+SENT: Final = b""
+"""Stands for a reply that has left already."""
 
 
 class Connection:
@@ -40,7 +43,8 @@ class Connection:
         account: What the user who has logged in may do, None where nobody has.
         login: A login under way.
         precedents, unprecedented: Its commands that others may follow, and how many followed none.
-        shortcut: Is offered each message as it came. It may answer an OP_MSG without flags.
+        shortcut: Is offered each message as it came. It may answer an OP_MSG without flags: as a
+            handler does, or through the function that it is given, and then it returns `SENT`.
         certificate: What the client has shown, once it was checked; None without one.
         is_balanced: It has come to a port that routers share: the client's next may reach another.
         on_lost: Called when it is gone.
@@ -56,7 +60,7 @@ class Connection:
     login: Any = None
     precedents: tuple[Any, ...] = ()
     unprecedented = 0
-    shortcut: Callable[[Connection, bytes], Result | Awaitable[Result]] | None = None
+    shortcut: Callable[[Connection, bytes, Send], Result | Awaitable[Result]] | None = None
 
     def __init__(self, connection_id: int, peer: tuple[str, int] = ("", 0)) -> None:
         self.id = connection_id

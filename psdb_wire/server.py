@@ -17,7 +17,7 @@ from psdb_base.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression
-from psdb_wire.connection import Connection, Handler, Result, Stream
+from psdb_wire.connection import SENT, Connection, Handler, Result, Stream
 from psdb_wire.frames import (
     HEADER_BYTES,
     MORE_TO_COME,
@@ -250,7 +250,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Have one message answered: at once where the handler can."""
         if self.shortcut is not None and self._phase is IDLE:
             try:
-                result = self.shortcut(self, raw)
+                result = self.shortcut(self, raw, self._send)
             except Exception as error:  # noqa: BLE001 -- nothing may end the server
                 self._escaped(error)
                 return
@@ -258,11 +258,10 @@ class ServerConnection(Connection, asyncio.Protocol):
                 traffic = self._traffic
                 traffic.requests += 1
                 traffic.bytes_in += len(raw)
-                if type(result) is bytes:
-                    traffic.bytes_out += len(result)
-                    self._write(result)
-                else:
+                if type(result) is not bytes:
                     self._await(_WITHOUT_FLAGS, result)
+                elif result is not SENT:
+                    self._send(result)
                 return
         self._hand_over(raw)
 
@@ -340,8 +339,11 @@ class ServerConnection(Connection, asyncio.Protocol):
             whole = len(reply)
             reply = compression.compress(reply, message.compressor)
             self._traffic.deflate(message.compressor, whole, len(reply))
-        self._traffic.bytes_out += len(reply)
+        self._send(reply)
+
+    def _send(self, reply: bytes) -> None:
         self._write(reply)
+        self._traffic.bytes_out += len(reply)
 
     async def _stream(self, stream: Stream) -> None:
         """Write an exhaust stream's replies as the client takes them."""

@@ -56,14 +56,17 @@ class HybridClock:
         self.advance(self.next())
         return self.now
 
-    def next(self) -> int:
+    def next(self, wall_ms: int = 0) -> int:
         """Return, as a number, the time that a tick would give; nothing changes.
+
+        Args:
+            wall_ms: The wall time, where the caller has read it.
 
         Raises:
             MongoError: ClusterTimeFailsRateLimiter (205) when the last representable time is used.
 
         """
-        number, second = self.number, self._clock.now_ms() // 1000 << 32
+        number, second = self.number, (wall_ms or self._clock.now_ms()) // 1000 << 32
         if second > number:
             return second + 1
         if number & _INCREMENT_MASK < _INCREMENT_MAX:

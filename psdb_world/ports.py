@@ -194,6 +194,10 @@ class Disk(Protocol):
         """Run `work` of the named thread on the caller's; only while `is_quick`."""
         ...
 
+    def append_here(self, thread: str, file: DiskFile, data: bytes) -> bool:
+        """Write and sync on the caller's thread if the named one `is_quick`; tell whether it is."""
+        ...
+
 
 class Listener(Protocol):
     """A listening address."""

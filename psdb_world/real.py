@@ -171,6 +171,7 @@ class RealDisk:
 
     def __init__(self, *, durable: bool = True) -> None:
         self.durable = durable
+        self._quick_run = QUICK_RUN if durable else 1
         self._workers: dict[str, Worker] = {}
 
     def open(self, path: str) -> DiskFile:
@@ -291,14 +292,28 @@ class RealDisk:
         """Tell whether a thread is idle and its last pieces of work took under a millisecond."""
         worker = self._workers.get(thread)
         return (
-            worker is not None and not worker.unfinished
-            and worker.quick_run >= (QUICK_RUN if self.durable else 1)
+            worker is not None and not worker.unfinished and worker.quick_run >= self._quick_run
             and FILES.is_whole  # else it may have to wait for a descriptor
         )
 
     def here(self, thread: str, work: Callable[[], T]) -> T:
         """Run a thread's work on the caller's thread."""
-        return self._workers[thread].here(work)
+        worker, begin = self._workers[thread], time.monotonic()
+        assert not worker.unfinished, "work would overtake what is queued"
+        result = work()
+        worker.took(time.monotonic() - begin)
+        return result
+
+    def append_here(self, thread: str, file: DiskFile, data: bytes) -> bool:
+        """Write and sync on the caller's thread if the named one is quick."""
+        worker = self._workers.get(thread)
+        if worker is None or worker.unfinished or worker.quick_run < self._quick_run:
+            return False
+        begin = time.monotonic()
+        file.write(data)
+        file.fdatasync()
+        worker.took(time.monotonic() - begin)
+        return True
 
     def close(self, timeout_seconds: float = 5.0) -> None:
         """Let each thread finish its work and end; one that hangs is left behind."""

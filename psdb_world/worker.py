@@ -43,15 +43,7 @@ class Worker:
         self._queue.put((work, future, loop))
         return future
 
-    def here(self, work: Callable[[], T]) -> T:
-        """Run work on the caller's thread; nothing may be unfinished."""
-        assert not self.unfinished, "work would overtake what is queued"
-        begin = time.monotonic()
-        result = work()
-        self._took(time.monotonic() - begin)
-        return result
-
-    def _took(self, seconds: float) -> None:
+    def took(self, seconds: float) -> None:
         """Count a piece of work; one that is a little late has mostly waited for a processor."""
         if seconds >= QUICK_SECONDS:
             left = self.quick_run - int(seconds / QUICK_SECONDS) - 1
@@ -74,7 +66,7 @@ class Worker:
                 result = work()
             except BaseException as error:  # noqa: BLE001 -- raised where the work is awaited
                 failure = error
-            self._took(time.monotonic() - begin)
+            self.took(time.monotonic() - begin)
             self._done.append((future, result, failure))
             if not self._woken:
                 self._woken = True

@@ -59,7 +59,6 @@ from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
-    from psdb_wire.connection import Connection
 
 
 def _writes(command: Command) -> bool:
@@ -105,7 +104,6 @@ class MemberSteps:
     def __init__(self, member: Member) -> None:
         self._member = member
         self.turns = SessionTurns()
-        self._writer: Connection | None = None
 
     def road(self) -> Road:
         """Put them in their order."""
@@ -252,11 +250,6 @@ class MemberSteps:
 
         return read
 
-    def writes_alone(self, connection: Connection) -> bool:
-        """Note who writes; tell whether the write before was of the same connection."""
-        before, self._writer = self._writer, connection
-        return before is connection
-
     def _settled(self, run: Run) -> Run:
         member = self._member
         replica_set = member.replica_set
@@ -264,7 +257,7 @@ class MemberSteps:
             return lambda request: replicated.execute(member, replica_set, request, run)
 
         async def settled(request: Request) -> Reply:
-            lone = self.writes_alone(request.connection)
+            lone = member.engine.journal.writes_alone(request.connection.id)
             try:
                 reply: Reply = await run(request)
             except MongoError:

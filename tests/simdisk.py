@@ -384,6 +384,13 @@ class SimDisk:
     def here(self, thread: str, work: Callable[[], T]) -> T:
         return work()
 
+    def append_here(self, thread: str, file: Any, data: bytes) -> bool:
+        if not self.is_quick(thread):
+            return False
+        file.write(data)
+        file.fdatasync()
+        return True
+
     def release(self, thread: str) -> None:
         """Let a thread that was hung by `hung[thread] = True` go on."""
         self.hung[thread] = False

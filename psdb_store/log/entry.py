@@ -253,12 +253,12 @@ def entry_fields(
     wall_ms: int,
     commit: int,
     kind: str,
-    effects: list[bytes],
+    effects: bytes,
     session: SessionPart | None,
     by: str,
     format_: int,
 ) -> bytes:
-    """Write an entry's fields up to `previous`, which the journal adds.
+    """Write an entry's fields up to `previous`, which the journal adds; `effects` have commas.
 
     Raises MongoError 12 for a session that the first format cannot name.
     """
@@ -267,7 +267,7 @@ def entry_fields(
         b'%b,"effects":[%b]'
         % (
             index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _nature(format_, kind, by),
-            b",".join(effects),
+            effects,
         )
     )  # fmt: skip
     if session is None:

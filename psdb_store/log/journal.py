@@ -7,6 +7,8 @@ failure of either is final: the journal takes nothing more, and whoever waits is
 While small writes keep coming, the newest segment ends in blanks that they go over (decision 0008).
 The blanks are cut, durably, when it is quiet and before another segment begins. To a start after a
 crash they are a torn tail.
+
+Invariant: `room` is above 0 only while all that was appended is durable and the thread is idle.
 """
 
 from __future__ import annotations
@@ -41,6 +43,9 @@ from psdb_world.ports import DiskFile, World
 THREAD: Final = "journal"
 _BULK_BYTES: Final = 16 * 1024
 """A batch of so many is mostly followed by more, which the loop makes while the thread writes."""
+_LINK: Final = b',"previous":"%b"}'
+_UNWAITED: Final = 7
+"""After a write has waited for others in vain, so many do not wait."""
 _WRITES_PER_PAD: Final = 8
 """Blanks pay where at least so many writes fit into them."""
 
@@ -57,8 +62,10 @@ class Journal:
         options: Settings; see `configure`.
         is_sole_copy: Nobody could take over while this disk hangs: a quick one is written on the
             loop (decision 0008).
-        is_held: Who appends calls `release` in the same turn; no write is scheduled until then.
+        is_lone: Who holds it `writes_alone`.
         commit: Tells the commit index, for local lines.
+        room: So many bytes may be written through before the segment needs a look: a mark, more
+            blanks, a successor.
 
     """
 
@@ -86,7 +93,9 @@ class Journal:
         self.commit: Callable[[], int] = lambda: 0
         self._pending: list[bytes] = []
         self._pending_first = 0
-        self.is_held = False
+        self._is_held = self.is_lone = False
+        self._writer = self._unwaited = 0
+        self._note = self._link = b""  # what stands before and behind a line written through
         self.is_sole_copy = options.alone
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
@@ -96,13 +105,14 @@ class Journal:
         self._writes = 0
         self._busy_since = 0  # the count of writes when it was last quiet
         self._padded = 0  # where the newest segment's blanks end
-        self._recent: deque[tuple[int, bytes]] = deque()
+        self._recent: deque[bytes] = deque()  # the last lines, up to `end`
         self._recent_bytes = 0
 
     def configure(self, options: StoreOptions) -> None:
         """Take settings."""
         self.options = options
         self._segment_bytes = options.segment_limit_bytes
+        self.room = 0
 
     # -- appending -----------------------------------------------------------------------------
 
@@ -114,10 +124,41 @@ class Journal:
         if self.failure is not None:
             raise self.failure.anew()
         index = self.end.index + 1
-        line = seal(b"".join((rest, b',"previous":"', self.end.hash.encode(), b'"}')))
+        line = seal(rest + _LINK % self.end.hash.encode())
         bare = line[:-1]
         self._take_in(index, term, line, bare)
         return bare
+
+    def write_through(self, rest: bytes) -> bytes | None:
+        """Make an entry's line as `append` does, and sync it here; `written_through` must follow.
+
+        Returns None, with nothing done, where it exceeds the `room` or the disk is slow. Raises the
+        final error when the disk fails.
+        """
+        line = seal(rest + self._link)
+        data = self._note + line
+        try:
+            if len(data) <= self.room and self._disk.append_here(THREAD, self._file, data):
+                return line[:-1]
+        except OSError as error:
+            raise self._fail(error).anew() from error
+        return None
+
+    def written_through(self, term: int, bare: bytes) -> None:
+        """Take in the line that `write_through` has made durable."""
+        self._noted = self.end.index
+        self.durable = self.end = Position(self._noted + 1, term, line_hash(bare))
+        self._writes += 1
+        self._remember(bare)
+        size = len(self._note) + len(bare) + 1
+        self.segments[-1].size += size
+        self._make_room(self.room - size)
+
+    def _make_room(self, size_bytes: int) -> None:
+        """Get ready for `write_through`, while nobody waits. What is durable is committed."""
+        self.room = size_bytes
+        self._note = local_line(self.end.index, self.end.index)
+        self._link = _LINK % self.end.hash.encode()
 
     def receive(self, bare: bytes) -> None:
         """Take in a line (without newline) that another member made, as it is.
@@ -141,17 +182,37 @@ class Journal:
         if not self._pending:
             self._pending_first = index
         self._pending.append(line)
-        self._recent.append((index, bare))
-        self._recent_bytes += len(bare)
-        while self._recent_bytes > self.options.recent_bytes:
-            self._recent_bytes -= len(self._recent.popleft()[1])
-        if not self.is_held:
+        self.room = 0
+        self._remember(bare)
+        if not self._is_held:
             self._schedule()
 
-    def release(self, *, here: bool) -> None:
-        """End `is_held`; with `here` nobody else is writing, who could be waited for."""
-        self.is_held = False
-        if self.options.alone and (here or not self._disk.durable):
+    def _remember(self, bare: bytes) -> None:
+        """Keep the line of the log's end for readers."""
+        self._recent.append(bare)
+        self._recent_bytes += len(bare)
+        while self._recent_bytes > self.options.recent_bytes:
+            self._recent_bytes -= len(self._recent.popleft())
+
+    def writes_alone(self, writer: int) -> bool:
+        """Note who is about to write; tell whether to wait for others would be in vain.
+
+        So it is for one who wrote last as well, and for a while after it has been.
+        """
+        before, self._writer = self._writer, writer
+        if before == writer or not self._disk.durable:
+            return True
+        self._unwaited -= 1
+        return self._unwaited >= 0
+
+    def hold(self, writer: int) -> None:
+        """Schedule no write until `release`, which has to come in the same turn."""
+        self._is_held, self.is_lone = True, self.writes_alone(writer)
+
+    def release(self) -> None:
+        """End `hold`."""
+        is_lone, self._is_held, self.is_lone = self.is_lone, False, False
+        if self._pending and is_lone and self.options.alone:
             self.flush_here()
         if self._pending:
             self._schedule()
@@ -162,6 +223,7 @@ class Journal:
             asyncio.get_running_loop().call_soon(self._end_of_turn)
 
     def _end_of_turn(self) -> None:
+        self._unwaited = _UNWAITED if len(self._pending) == 1 else 0
         if self.is_sole_copy and sum(map(len, self._pending)) < _BULK_BYTES:
             self.flush_here()
         self._flush()
@@ -201,10 +263,18 @@ class Journal:
                 self._fail(error)
             else:
                 self._reached(end)
+                self._measure_room()
+
+    def _measure_room(self) -> None:
+        segment = self.segments[-1]
+        if self.options.alone and self.durable is self.end and segment.format == FORMAT:
+            limit = min(self._segment_bytes, segment.next_mark)
+            limit = min(limit, self._padded) if self._disk.durable else limit
+            self._make_room(limit - segment.size)
 
     def _write(self, lines: list[bytes], first: int, end: Position) -> None:
         """Send one batch to the thread; `lines` may be empty for a local line alone."""
-        work = self._prepare(lines, first)
+        work, self.room = self._prepare(lines, first), 0
         self._writing = asyncio.ensure_future(self._disk.submit(THREAD, work))
         self._writing.add_done_callback(lambda future: self._written(future, end))
 
@@ -306,14 +376,16 @@ class Journal:
             self._watch_quiet()
         self.on_durable()
 
-    def _fail(self, error: BaseException) -> None:
+    def _fail(self, error: BaseException) -> MongoError:
         if self.failure is None:
+            self.room = 0
             self.failure = disk_failure(error, "the journal")
             self._pending.clear()
             if self._quiet is not None:
                 self._quiet.cancel()
                 self._quiet = None
             self.on_failure(self.failure)
+        return self.failure
 
     # -- quiet ---------------------------------------------------------------------------------
 
@@ -354,10 +426,10 @@ class Journal:
 
     async def cut(self, end: Position) -> None:
         """Remove all entries above `end`, written or not. The caller appends nothing meanwhile."""
-        self.end = end
+        for _ in range(min(len(self._recent), self.end.index - end.index)):
+            self._recent_bytes -= len(self._recent.pop())
+        self.end, self.room = end, 0
         del self._pending[max(0, end.index + 1 - self._pending_first) :]
-        while self._recent and self._recent[-1][0] > end.index:
-            self._recent_bytes -= len(self._recent.pop()[1])
         await self.settle()
         if self.failure is not None or self.durable.index <= end.index:
             return
@@ -423,11 +495,11 @@ class Journal:
 
     def recent(self, after: int, up_to: int) -> list[bytes] | None:
         """Return the lines above `after` up to `up_to` if they are in memory, None if not."""
-        first = self._recent[0][0] if self._recent else self.end.index + 1
+        first = self.end.index + 1 - len(self._recent)
         if first > after + 1:
             return None
         recent = self._recent
-        return [recent[at - first][1] for at in range(after + 1, up_to + 1)]
+        return [recent[at - first] for at in range(after + 1, up_to + 1)]
 
     async def read(self, after: int, limit: int, up_to: int) -> list[bytes]:
         """Return at most `limit` entry lines above `after`, none above `up_to`.

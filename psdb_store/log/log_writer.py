@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeAlias
 
 import orjson
 from bson.timestamp import Timestamp
@@ -21,6 +22,9 @@ from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.prepared import Effects, Prepared
 from psdb_world.hybrid_clock import HybridClock, number_of
 from psdb_world.ports import Clock, World
+
+Acknowledge: TypeAlias = Callable[[int], None]
+"""Is told the time of an entry in the moment in which it is committed. It must not raise."""
 
 
 class LogWriter:
@@ -86,6 +90,37 @@ class LogWriter:
             )
             entry.session = (session.lsid, before)
         return entry.index
+
+    def append_statement(
+        self, at: int, wall_ms: int, effect: bytes, applied: list[Applied],
+        session: SessionPart | None, by: str, acknowledge: Acknowledge,
+    ) -> None:
+        """Append the entry of one effect; a lone writer's may be committed, and acknowledged, here.
+
+        Raises the final error when the disk fails at that: the entry may be there after a start.
+        """
+        journal, state, schedule = self._journal, self._state, self._schedule
+        index, line = journal.end.index + 1, None
+        if journal.is_lone and journal.room > 0 and not state.prepared.known:
+            line = journal.write_through(entry_fields(
+                index, self.term, at, wall_ms, index - 1, "write", effect, session, by,
+                self.entry_format,
+            ))
+        if line is None:
+            self.append_write(at, [effect], applied, session, wall_ms, by)
+            return
+        acknowledge(at)
+        # What `append_write` and a commit do, but for keeping what would undo it.
+        journal.written_through(self.term, line)
+        self._clock.advance(at)
+        state.last_at, state.last_wall, state.applier.applied = at, wall_ms, journal.end
+        if session is not None:
+            state.sessions.note(session.lsid, session.txn_number, session.runs, wall_ms)
+        state.versions.pass_through(index, at, wall_ms, line, applied)
+        state.waiters.committed(index)
+        schedule.log_bytes += len(line)
+        if schedule.log_bytes >= schedule.log_bytes_max:
+            schedule.start()
 
     def append_catalogue(
         self, effects: list[bytes], wall_ms: int, on_commit: Callable[[], None],
@@ -161,8 +196,8 @@ class LogWriter:
         # Each effect has a time in the oplog, and no other entry has it.
         self._clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
         fields = entry_fields(
-            index, self.term, at, wall_ms, state.versions.commit_index, kind, effects, session,
-            by, self.entry_format,
+            index, self.term, at, wall_ms, state.versions.commit_index, kind, b",".join(effects),
+            session, by, self.entry_format,
         )
         undecided = state.prepared.oldest_undecided() if state.prepared.known else 0
         if undecided:

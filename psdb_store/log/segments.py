@@ -79,6 +79,11 @@ class Segment:
     marks: list[tuple[int, int]] = field(default_factory=list)
     format: int = 1
 
+    @property
+    def next_mark(self) -> int:
+        """The offset from which on a line gets a mark."""
+        return self.marks[-1][1] + _MARK_BYTES if self.marks else 0
+
     def mark(self, index: int, offset: int) -> None:
         """Note where an entry's line begins, if the last mark is far enough away."""
         if not self.marks or offset - self.marks[-1][1] >= _MARK_BYTES:

@@ -136,17 +136,35 @@ class Versions:
             self.tail_bytes -= len(entry.line)
             if entry.on_commit is not None:
                 entry.on_commit()
-            if self._views or self.history_ms:
-                for c, new, old in entry.applied:
-                    if old is not None:
-                        self._superseded.append((entry.index, entry.at, entry.wall, c, new, old))
-                        self._kept_bytes += len(old.raw) + _VERSION_OVERHEAD_BYTES
-            else:
-                forget_superseded(entry.applied)
+            self._supersede(entry.index, entry.applied)
         if self.history_ms:
             self.collect()
         elif not self._views:
             self.horizon = self.committed_at
+
+    def pass_through(
+        self, index: int, at: int, wall_ms: int, line: bytes, applied: list[Applied]
+    ) -> None:
+        """Take in an entry that was committed as it was appended; the tail is empty."""
+        self.commit_index, self.committed_line = index, line
+        self.committed_at, self.committed_wall = at, wall_ms
+        if applied:
+            self._supersede(index, applied)
+        if self.history_ms:
+            self.collect()
+        elif not self._views:
+            self.horizon = at
+
+    def _supersede(self, index: int, applied: list[Applied]) -> None:
+        """Keep the versions that the entry committed last has replaced, or let them go."""
+        if not (self._views or self.history_ms):
+            forget_superseded(applied)
+            return
+        at, wall = self.committed_at, self.committed_wall
+        for c, new, old in applied:
+            if old is not None:
+                self._superseded.append((index, at, wall, c, new, old))
+                self._kept_bytes += len(old.raw) + _VERSION_OVERHEAD_BYTES
 
     def open_view(self, at: int) -> View:
         """Register a view at a time; 239 SnapshotTooOld when what it would see is gone."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from bson.binary import Binary
@@ -101,19 +102,20 @@ class Insert(ExpressLane):
         raw = known.statement or known.only_element()
         if raw is None:
             return None
-        engine, session = self.member.engine, _session(known, _ONE)
+        engine, session, wall_ms = self.member.engine, _session(known, _ONE), self.wall_ms()
+        acknowledge = partial(self.acknowledge, known, _INSERTED)
         document, line = documents.as_it_is(raw) or (None, b"")
         if document is None:
             raw, document = documents.prepare_insert(self.member, raw)
         elif self.is_unsharded and insert_alone(
-            engine.writer, engine.clock.next(), collection, raw, order.key(document["_id"]), line,
-            session,
+            engine.writer, engine.clock.next(wall_ms), wall_ms, collection, raw,
+            order.key(document["_id"]), line, session, acknowledge,
         ):
             return _INSERTED
         unit = engine.unit("insert", collection if self.is_unsharded else None)
         try:
             unit.insert(collection, raw, document, line=line)
-            unit.commit_statement(session)
+            unit.commit_statement(session, wall_ms, acknowledge)
         except BaseException:
             unit.abort()
             raise
@@ -133,14 +135,15 @@ class UpdateOne(ExpressLane):
         one = {} if raw is None else bson_codec.decode(raw)
         if one.pop("multi", False) is not False or one.pop("upsert", False) is not False:
             return None
-        if len(one) != 2 or not self.modify(collection, known, one.get("q"), one.get("u")):
+        if len(one) != 2:
             return None
-        return _MODIFIED[4:-1]
+        return self.modify(collection, known, one.get("q"), one.get("u"))
 
     def modify(
-        self, collection: Collection, known: Precedent, query: Any, spec: Any
-    ) -> tuple[bytes, bytes] | None:
-        """Change a document; return it as it was and is, None where nothing changes."""
+        self, collection: Collection, known: Precedent, query: Any, spec: Any, *,
+        wants_new: bool = False,
+    ) -> bytes | None:
+        """Change a document; return the elements of the reply, None where nothing changes."""
         record = _record(collection, query)
         if record is None or type(spec) is not dict or not spec or not _QUICK.issuperset(spec):
             return None
@@ -154,17 +157,20 @@ class UpdateOne(ExpressLane):
         raw, new = documents.prepare_update(update.apply(old, {}), old)
         if raw == before:
             return None
-        result = _MODIFIED if self.is_statement else close_body(
-            b"%b\x03before\0%b\x03after\0%b" % (_MODIFIED[4:-1], before, raw)
-        )
+        result, elements = _MODIFIED, _MODIFIED[4:-1]
+        if not self.is_statement:
+            result = close_body(b"%b\x03before\0%b\x03after\0%b" % (elements, before, raw))
+            elements = b"%b\x03value\0%b" % (_FOUND, raw if wants_new else before)
         unit = self.member.engine.unit(known.name, collection if self.is_unsharded else None)
         try:
             unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
-            unit.commit_statement(_session(known, result))
+            unit.commit_statement(
+                _session(known, result), self.wall_ms(), partial(self.acknowledge, known, elements)
+            )
         except BaseException:
             unit.abort()
             raise
-        return before, raw
+        return elements
 
 
 class FindAndModify(UpdateOne):
@@ -178,8 +184,8 @@ class FindAndModify(UpdateOne):
         wants_new = fields.get("new", False)
         if type(wants_new) is not bool or fields.get("upsert", False) is not False:
             return None
-        images = self.modify(collection, known, fields.get("query"), fields.get("update"))
-        return images and b"%b\x03value\0%b" % (_FOUND, images[wants_new])
+        query, spec = fields.get("query"), fields.get("update")
+        return self.modify(collection, known, query, spec, wants_new=wants_new)
 
 
 _LANES: Final[dict[str, type[ExpressLane]]] = {

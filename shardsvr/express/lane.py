@@ -3,6 +3,8 @@
 See `psdb_server.precedents`. A lane is open when no step of the road (`psdb_shardsvr.road`) would
 have anything to do, and the collection has no options. A request is then executed in the turn in
 which it came, through the same write unit as on the road, and its answer waits for the same commit.
+The answer leaves as soon as it may; what is left to note is noted in the same turn, before any
+other request is looked at.
 
 Invariant: catalogue, settings and ownership change by entries of the log only, and lanes write
 none such. So what a lane has found of them holds for an *era*: until somebody else has written.
@@ -24,7 +26,7 @@ from psdb_shardsvr.writes import replicated
 from psdb_store.engine import Engine
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
-from psdb_wire.connection import Connection
+from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 
 if TYPE_CHECKING:
@@ -81,7 +83,9 @@ class ExpressLane:
         self._router = None if known.node is member else known.node
         self._nodes = (member,) if self._router is None else (member, self._router)
         self._now = member.world.clock.monotonic
+        self.wall_ms = member.world.clock.now_ms
         self._era = -1
+        self._sent = b""
 
     def execute(self, collection: Collection, known: Precedent) -> bytes | None:
         """Return the elements of the reply. With None, or an error, nothing has changed."""
@@ -98,7 +102,8 @@ class ExpressLane:
             or (self._router is not None and self._router.watches_requests)
         ):
             return None
-        if engine.journal.end is not era.end:
+        journal = engine.journal
+        if journal.end is not era.end:
             era.begin(engine)
         if self._era != era.number and not self._admit(known):
             return None
@@ -109,25 +114,35 @@ class ExpressLane:
         if self.writes and not self._may_write(known):
             return None
         collection, started = engine.catalogue.by_name[known.db][known.target], self._now()
-        engine.journal.is_held = self.writes
+        if self.writes:
+            journal.hold(connection.id)
         try:
             elements = self.execute(collection, known)
         except MongoError as error:
             without_frames(error)
-            return None
+            return self._failure(known, error) if self.writes and journal.failure else None
         finally:
             if self.writes:
-                engine.journal.release(here=member.steps.writes_alone(connection))
+                journal.release()
         if elements is None:
             return None
         if self.writes:
             member.fsync_lock.entered += 1
-            era.end = era.end and engine.journal.end
-            if replica_set is not None or engine.journal.end.index > engine.versions.commit_index:
+            era.end = era.end and journal.end
+            if replica_set is not None or journal.end.index > engine.versions.commit_index:
                 return self._when_committed(known, connection, elements, engine.writer.term)
-        reply = success(known.request_id, elements, member.reply_times())
+        reply, self._sent = self._sent, b""
+        if not reply:
+            reply = member.success(known.request_id, elements)
+            if known.generic.autocommit is None:  # else a router may add to it
+                known.send(reply)
         self._count(known, connection, collection, started, reply)
-        return reply
+        return SENT if known.generic.autocommit is None else reply
+
+    def acknowledge(self, known: Precedent, elements: bytes, at: int) -> None:
+        """Answer a write whose entry, of this time, is committed; it takes effect in this turn."""
+        self._sent = success(known.request_id, elements, at, at, self.member.proofs.prove(at))
+        known.send(self._sent)
 
     def _admit(self, known: Precedent) -> bool:
         """Ask what holds for an era."""
@@ -153,7 +168,7 @@ class ExpressLane:
         versions = engine.versions
         if member.fsync_lock.locks or versions.tail_bytes > engine.options.uncommitted_bytes:
             return False
-        if versions.history_ms and versions.pause_seconds:
+        if engine.writer.refusal is not None or (versions.history_ms and versions.pause_seconds):
             return False
         if lsid is not None and number is not None:
             last = engine.sessions.get(lsid)
@@ -211,7 +226,7 @@ class ExpressLane:
         except MongoError as error:
             reply = self._failure(known, error)
         else:
-            reply = success(known.request_id, elements, member.reply_times())
+            reply = member.success(known.request_id, elements)
         finally:
             member.operations.end(op, 0)
         collection = member.engine.collection(known.db, known.target)

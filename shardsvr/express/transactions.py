@@ -8,7 +8,7 @@ from __future__ import annotations
 from psdb_base.errors import MongoError
 from psdb_base.session_id import SessionId
 from psdb_server.precedents import Answer, Precedent
-from psdb_server.replies import document_elements, success
+from psdb_server.replies import document_elements
 from psdb_shardsvr.express.lane import ExpressLane
 from psdb_shardsvr.transactions.sessions import SessionTransaction
 from psdb_shardsvr.writes import documents
@@ -93,19 +93,20 @@ class Ending(ExpressLane):
             or not (replica_set is None or replica_set.admits(known.db))
         ):
             return None
-        started, engine.journal.is_held = self._now(), True
+        started, journal = self._now(), engine.journal
+        journal.hold(connection.id)
         try:
             elements = self.end(known, lsid, number)
         except MongoError as error:
             return self._failure(known, error)
         finally:
-            engine.journal.release(here=member.steps.writes_alone(connection))
+            journal.release()
         if elements is None:
             return None
         member.fsync_lock.entered += 1
-        if replica_set is not None or engine.journal.end.index > engine.versions.commit_index:
+        if replica_set is not None or journal.end.index > engine.versions.commit_index:
             return self._when_committed(known, connection, elements, engine.writer.term)
-        reply = success(known.request_id, elements, member.reply_times())
+        reply = member.success(known.request_id, elements)
         self._count(known, connection, None, started, reply)
         return reply
 

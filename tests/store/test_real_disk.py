@@ -185,7 +185,7 @@ def test_little_is_forgiven_after_a_long_run(late: list[int], quick: bool) -> No
     worker = Worker("t")
     worker.stop(5)
     for times in [0] * 100 + late:
-        worker._took(times * QUICK_SECONDS)
+        worker.took(times * QUICK_SECONDS)
     assert (worker.quick_run >= QUICK_RUN) == quick
 
 
