@@ -175,12 +175,18 @@ def _documents(source: TextIO, options: argparse.Namespace) -> Iterator[dict[str
 
 _BETWEEN: Final = " \t\r\n\ufeff"
 _BETWEEN_ELEMENTS: Final = _BETWEEN + "[,]"
+_PLAIN: Final = json.JSONDecoder()
+
+
+def _is_plain(text: str) -> bool:
+    """Tell whether JSON has none of the extended forms, so that C reads it alone."""
+    return "$" not in text and "\\u0024" not in text
 
 
 def _values(source: TextIO, *, is_array: bool) -> Iterator[dict[str, Any]]:
     """Yield the documents of a text: one array, or one after another however they are set."""
     form = FORMATS["canonical"]
-    decoder = json.JSONDecoder(
+    decoder = extended = json.JSONDecoder(
         object_pairs_hook=lambda pairs: json_util.object_pairs_hook(pairs, form)
     )
     text, at, number = "", 0, 0
@@ -192,6 +198,7 @@ def _values(source: TextIO, *, is_array: bool) -> Iterator[dict[str, Any]]:
             text, at = source.read(_READ_CHARACTERS), 0
             if not text:
                 return
+            decoder = _PLAIN if _is_plain(text) else extended
             continue
         try:
             value, end = decoder.raw_decode(text, at)
@@ -200,6 +207,7 @@ def _values(source: TextIO, *, is_array: bool) -> Iterator[dict[str, Any]]:
             if not more:
                 raise ToolError(f"document {number + 1} is no valid JSON: {error}") from None
             text, at = text[at:] + more, 0
+            decoder = _PLAIN if _is_plain(text) else extended
             continue
         if type(value) is not dict:
             raise ToolError(

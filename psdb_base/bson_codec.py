@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterator, Mapping
+from itertools import repeat
 from typing import Any, Final
 
 import bson
@@ -138,24 +139,45 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
     return not doubtful or not exact_codec.holds_unplain(raw)
 
 
+def decode_all(raws: list[bytes]) -> list[Document]:
+    """Decode documents as `decode` does, where it can by one call of the C codec."""
+    joined = b"".join(raws) if len(raws) > 1 else b""
+    if not joined or b"$ref\0" in joined:
+        return list(map(decode, raws))
+    return _decode_joined(raws, joined, NESTING_MESSAGE_MAX) or list(map(decode, raws))
+
+
 def decode_many(raws: list[bytes], joined: bytes, depth_max: int) -> list[Document] | None:
     """Decode unchecked documents by the C codec alone; None when one is not for it.
 
     Such a one is malformed, too deep, not given back exactly, or has a name that begins with `$`.
     """
+    docs = _decode_joined(raws, joined, depth_max)
+    if docs and _DOLLAR_NAME.search(joined):
+        if any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))):
+            return None
+    return docs
+
+
+def _decode_joined(raws: list[bytes], joined: bytes, depth_max: int) -> list[Document] | None:
     try:
-        if len(joined) > NESTED_LEVEL_BYTES_MIN * depth_max:
+        if max(map(len, raws), default=0) > NESTED_LEVEL_BYTES_MIN * depth_max:
             for raw in raws:
                 if len(raw) > NESTED_LEVEL_BYTES_MIN * depth_max:
                     check_depth(raw, depth_max)
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
-        if _c_encode({"": docs}, False, OPTIONS, False)[6:-1] != array_of(raws):
-            return None
+        again = _c_encode({"": docs}, False, OPTIONS, False)
     except (MongoError, InvalidBSON, *_CANNOT):
         return None
-    if b"$" in joined and any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))):
-        return None
-    return docs
+    return docs if again[6:-1] == array_of(raws) else None
+
+
+def encode_plain(docs: list[Document]) -> list[bytes]:
+    """Encode documents that were stored as plain ones (see `is_plain`)."""
+    try:
+        return list(map(_c_encode, docs, repeat(False), repeat(OPTIONS), repeat(False)))
+    except _CANNOT:  # by another PyMongo
+        return list(map(encode, docs))
 
 
 def array_of(raws: list[bytes]) -> bytes:

@@ -48,6 +48,8 @@ from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, U
 
 EXACT: Final = "$psdbExact"
 """First field of the exact form."""
+BETWEEN_LINES: Final = b",\n,"
+"""JSON has no newline of its own, so one between documents tells where to cut."""
 
 _ISO_END_MS: Final = 253_402_300_800_000
 """The first millisecond of the year 10000."""
@@ -202,6 +204,13 @@ def simple_line(raw: bytes, doc: Document) -> bytes | None:
     return line if line.find(b"null") < 0 or bson_codec.is_plain(raw, doc) else None
 
 
+def joined_lines(docs: list[Document]) -> bytes:
+    """Write plain documents, or their parsed JSON, with `BETWEEN_LINES`."""
+    apart: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
+    apart[::2] = docs
+    return orjson.dumps(apart, _hook, _OPTIONS)[1:-1]
+
+
 def plain_lines(
     raws: list[bytes], joined: bytes, depth_max: int
 ) -> tuple[list[Document], list[bytes]] | None:
@@ -209,14 +218,11 @@ def plain_lines(
     docs = bson_codec.decode_many(raws, joined, depth_max)
     if docs is None:
         return None
-    # JSON has no newline of its own, so one between the documents tells where to cut.
-    apart: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
-    apart[::2] = docs
     try:
-        text = orjson.dumps(apart, _hook, _OPTIONS)
+        text = joined_lines(docs)
     except orjson.JSONEncodeError:
         return None
-    lines = text[1:-1].split(b",\n,") if docs else []
+    lines = text.split(BETWEEN_LINES) if docs else []
     if b"null" in text:  # which is what orjson makes of NaN and infinity too
         for raw, doc, line in zip(raws, docs, lines, strict=True):
             if b"null" in line and not bson_codec.is_plain(raw, doc):

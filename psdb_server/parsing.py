@@ -179,7 +179,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
         if name == "documents" and command.name == "insert":
             body[name] = []
         else:
-            body[name] = [bson_codec.decode(document) for document in documents]
+            body[name] = bson_codec.decode_all(documents)
     return sequences
 
 

@@ -7,7 +7,6 @@ A unit lives within one turn of the loop: no `await` may come between `Engine.un
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from psdb_base import order
@@ -20,10 +19,11 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.indexes.builds import keys_or_none
 from psdb_store.indexes.index import duplicate_key_error
-from psdb_store.indexes.upkeep import enter_all, plan_change, plan_keys, takes_batches
+from psdb_store.indexes.upkeep import plan_change, plan_keys
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
+from psdb_store.records.batches import insert_batch, takes_batch
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.records.sessions import pack_statements
@@ -110,7 +110,7 @@ class WriteUnit:
     ) -> bool:
         """Insert plain documents, given with their JSON: all, or none when `insert` refuses one."""
         self._check(c)
-        if c.options or c.claims is not None or not all(map(takes_batches, c.secondary)):
+        if not takes_batch(c):
             mark = self.savepoint()
             try:
                 for raw, doc, line in zip(raws, docs, lines, strict=True):
@@ -119,32 +119,15 @@ class WriteUnit:
                 self.rollback_to(mark)
                 return False
             return True
-        rids = list(range(c.next_rid, c.next_rid + len(raws)))
-        ids = dict(zip(order.keys([doc["_id"] for doc in docs]), rids, strict=True))
-        if len(ids) < len(rids) or not c.ids.keys().isdisjoint(ids):
+        said = effects.all_inserted(
+            c, docs, lines, None if self._writer.entry_format == 1 else self._shard_key(c)
+        )
+        applied = insert_batch(c, raws, docs, lines, self._at)
+        if applied is None:
             return False
-        try:
-            said = self._said_of_all(c, rids, docs, lines)
-        except MongoError:
-            return False
-        if not enter_all(c.secondary, rids, docs):
-            return False
-        records = list(map(Record, rids, raws, repeat(self._at)))
-        c.extend(ids, records, lines, sum(map(len, raws)))
-        self._applied += zip(repeat(c), records, repeat(None))
+        self._applied += applied
         self._effects += said
         return True
-
-    def _said_of_all(
-        self, c: Collection, rids: list[int], docs: list[Document], lines: list[bytes]
-    ) -> list[bytes]:
-        pattern = self._shard_key(c)
-        if pattern is None or self._writer.entry_format == 1:
-            return list(map(b'%b%d,"o":%b}'.__mod__, zip(repeat(c.log_insert), rids, lines)))
-        return [
-            effects.inserted(c, rid, line, pattern, doc, upsert=False)
-            for rid, doc, line in zip(rids, docs, lines, strict=True)
-        ]
 
     def update(
         self,

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import repeat
 from typing import Any
 
+import orjson
 from bson.objectid import ObjectId
 
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode
-from psdb_base.extjson import EXACT, from_json, raw_from_line
+from psdb_base.extjson import BETWEEN_LINES, EXACT, from_json, joined_lines, raw_from_line
 from psdb_base.values import MISSING, Document
 
 
@@ -38,6 +40,20 @@ def read_plain(value: dict[str, Any], forms: int = -1) -> Document:
             value["_id"] = ObjectId(bytes.fromhex(inner["$oid"]))
             return value
     return from_json(value)
+
+
+def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[bytes]] | None:
+    """Return the documents of JSON values, taken over, and their text; None if one is exact."""
+    try:
+        text = joined_lines(values)
+    except orjson.JSONEncodeError:  # at the limit of its depth
+        return None
+    lines = text.split(BETWEEN_LINES)
+    if b'{"$' not in text:
+        return values, lines
+    if EXACT.encode() in text:
+        return None
+    return list(map(read_plain, values, map(bytes.count, lines, repeat(b'{"$')))), lines
 
 
 def id_keys(values: list[dict[str, Any]], collation: order.Collation | None) -> list[bytes]:

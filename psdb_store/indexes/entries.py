@@ -21,7 +21,7 @@ from msgspec import msgpack
 
 LEAF_ENTRIES: Final = 32
 """A leaf that has grown to twice as many is split."""
-OPEN_LEAVES: Final = 256
+OPEN_LEAVES: Final = 1024
 RUN_ENTRIES: Final = 16_384
 _PACKED_BYTES_MAX: Final = 8192
 _encode: Final = msgpack.Encoder().encode

@@ -61,11 +61,6 @@ def plan_change(
     return planned
 
 
-def takes_batches(index: Index) -> bool:
-    """Tell whether `enter_all` asks all that there is to ask of an index."""
-    return index.ready and index.kind in ("btree", "hashed")
-
-
 def enter_all(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
     """Enter new documents; False, with nothing done, when an index refuses one."""
     try:

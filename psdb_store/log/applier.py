@@ -17,6 +17,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, Final
 
 import orjson
@@ -30,7 +32,7 @@ from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.lines import line_hash
-from psdb_store.log.record_effects import apply_effect
+from psdb_store.log.record_effects import apply_effect, apply_inserts
 from psdb_store.log.segments import Position, entry_index, entry_term, is_catalogue
 from psdb_store.records.catalogue import Catalogue, attach_index
 from psdb_store.records.sessions import SessionTable, read_runs
@@ -41,6 +43,7 @@ from psdb_world.hybrid_clock import number_of
 APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 """Kinds of entries whose effects hold as soon as the entry is there. Those of a `prepare` wait for
 its `commit` or `abort`."""
+_KIND_AND_PLACE: Final = itemgetter("op", "ui")
 
 
 class Applier:
@@ -144,12 +147,18 @@ class Applier:
         if kind in KINDS:
             self._prepared.note(entry, body)
             return entry
-        changes = [effect for effect in body["effects"] if effect["op"] == "c"]
-        for effect in body["effects"]:
-            self.effects[effect["op"]] += 1
-            if effect["op"] != "c":
-                c = self._catalogue.by_uuid[bytes.fromhex(effect["ui"])]
-                entry.applied.append(apply_effect(c, effect, at))
+        changes: list[dict[str, Any]] = []
+        for (op, uuid), group in groupby(body["effects"], _KIND_AND_PLACE):
+            effects = list(group)
+            self.effects[op] += len(effects)
+            if op == "c":
+                changes += effects
+                continue
+            c = self._catalogue.by_uuid[bytes.fromhex(uuid)]
+            if op == "i":
+                entry.applied += apply_inserts(c, effects, at)
+            else:
+                entry.applied += [apply_effect(c, effect, at) for effect in effects]
         if changes:
             entry.on_commit = lambda: self._change(changes, body["wall"])
             entry.changes_catalogue = True

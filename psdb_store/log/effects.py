@@ -6,6 +6,7 @@ update is a diff or the whole document, whichever is smaller, and a key is an `_
 
 from __future__ import annotations
 
+from itertools import count
 from typing import Final
 
 from bson.objectid import ObjectId
@@ -13,7 +14,7 @@ from bson.objectid import ObjectId
 from psdb_base import diff as differences
 from psdb_base.bson_codec import encode
 from psdb_base.diff import Along
-from psdb_base.extjson import document_line
+from psdb_base.extjson import BETWEEN_LINES, document_line, joined_lines
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.records.collection import Collection
@@ -45,6 +46,18 @@ def inserted(
     return b'%b%d,%b"o":%b%b}' % (
         c.log_insert, rid, key, line, b',"upsert":true' if upsert else b"",
     )
+
+
+def all_inserted(
+    c: Collection, docs: list[Document], lines: list[bytes], pattern: KeyPattern | None
+) -> list[bytes]:
+    """Say that plain documents, given with their JSON, are new under the next numbers."""
+    head, rids = c.log_insert.replace(b"%", b"%%"), count(c.next_rid)
+    if pattern is None:
+        return list(map((head + b'%d,"o":%b}').__mod__, zip(rids, lines, strict=False)))
+    keys = joined_lines(list(map(pattern.document_key, docs))).split(BETWEEN_LINES)
+    rows = zip(rids, keys, lines, strict=False)
+    return list(map((head + b'%d,"k":%b,"o":%b}').__mod__, rows))
 
 
 def updated(

@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base import diff as differences
-from psdb_base.bson_codec import encode
+from psdb_base.bson_codec import encode, encode_plain
 from psdb_base.extjson import EXACT, from_json
 from psdb_base.values import Document
-from psdb_store.files.document_json import read_document
+from psdb_store.files.document_json import read_all_plain, read_document
 from psdb_store.indexes.builds import keys_or_none, lenient_keys
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.records.batches import insert_batch, takes_batch
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.records.versions import Applied
@@ -22,9 +23,26 @@ def apply_effect(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     return _APPLY[effect["op"]](c, effect, at)
 
 
+def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:
+    """Apply inserts into one collection: as a batch, unless one of them needs a look."""
+    rids = [effect["rid"] for effect in effects]
+    is_batch = len(rids) > 1 and rids == list(range(c.next_rid, c.next_rid + len(rids)))
+    found = read_all_plain([one["o"] for one in effects]) if is_batch and takes_batch(c) else None
+    if found is None:
+        return [_insert(c, effect, at) for effect in effects]
+    docs, lines = found
+    raws = encode_plain(docs)
+    return insert_batch(c, raws, docs, lines, at) or [
+        _put(c, Record(rid, raw, at), doc) for rid, raw, doc in zip(rids, raws, docs, strict=True)
+    ]
+
+
 def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     raw, doc, plain = read_document(effect["o"])
-    record = Record(effect["rid"], raw, at, doc=None if plain else NOT_PLAIN)
+    return _put(c, Record(effect["rid"], raw, at, doc=None if plain else NOT_PLAIN), doc)
+
+
+def _put(c: Collection, record: Record, doc: Document) -> Applied:
     c.put(record, c.key_of(doc, record.rid), record)
     for index in c.secondary:
         keys, paths = _new_keys(index, doc, record.rid)

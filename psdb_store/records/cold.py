@@ -152,7 +152,9 @@ class Cold:
             file.close()
 
     def close(self) -> None:
-        """Close all files."""
+        """Close all files; the records and their homes no longer keep each other."""
+        for home in self._homes.values():
+            home.forget_resident()
         for path in list(self._files):
             self.close_file(path)
 
@@ -240,10 +242,14 @@ class Home:
         self._store.resident_bytes -= freed
         return freed
 
+    def forget_resident(self) -> None:
+        """Refer to no record any more: they refer to this home, and would keep each other."""
+        self._resident.clear()
+
     def drop(self) -> None:
         """Read nothing back any more: the collection was dropped."""
         self._gone = True
-        self._resident.clear()  # they refer to this home, and would keep each other
+        self.forget_resident()
         self._store.leave(self)
         self._store.close_file(self.path)
 

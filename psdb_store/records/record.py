@@ -27,8 +27,10 @@ CACHE_BYTES: Final = 8 * 1024 * 1024
 """Raw bytes whose decoded form is kept, in the whole process (decoded takes 5 to 10 times that)."""
 
 
-class Record(Struct, eq=False):
+class Record(Struct, eq=False, gc=False):
     """One version of a document; immutable but for what the versions' upkeep cuts off.
+
+    The garbage collector does not know of it: a home lets go of its records when it ends.
 
     Attributes:
         rid: The record's number in its collection, ascending with time, never used again.

@@ -183,7 +183,7 @@ def _take_in(body: Document, message: Message, name: str) -> None:
     """Decode a document sequence into the body."""
     for other, documents in message.sequences:
         if other == name:
-            body.setdefault(name, [bson_codec.decode(raw) for raw in documents])
+            body.setdefault(name, bson_codec.decode_all(documents))
 
 
 def _has_stale_rows(reply: bytes) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -24,6 +25,8 @@ from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.writer import Writer, writer_of
 
 _INSERTS_TOGETHER_MAX: Final = 1024
+_PLAIN_INSERT: Final = re.compile(rb"....\x10insert\0....\x03document\0", re.DOTALL)
+_DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
 
 _NAMESPACE: Final = FieldSet(
     "bulkWrite.nsInfo",
@@ -109,8 +112,8 @@ async def bulk_write(request: Request) -> Reply:
         raise MongoError(
             Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
         )
-    for row in operations:
-        bulk.on(next(iter(row.values())))
+    for index in dict.fromkeys(next(iter(row.values())) for row in operations):
+        bulk.on(index)
     await _run_all(bulk, operations)
     return await _reply(bulk)
 
@@ -118,6 +121,9 @@ async def bulk_write(request: Request) -> Reply:
 def _parsed(operation: Document) -> Document:
     """Check an operation's fields; a malformed one fails the whole command."""
     kind = next(iter(operation), "")
+    if kind == "insert" and len(operation) == 2 and type(operation[kind]) is int:
+        if type(operation.get("document")) is dict:
+            return operation
     if kind not in _OPERATIONS:
         raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
     return _OPERATIONS[kind].parse(operation)
@@ -184,7 +190,7 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> list[D
         request, name, bulk.writer, ordered=args.get("ordered", True),
         validate=not args.get("bypassDocumentValidation", False), first=first,
     )
-    await run.run([bson_codec.encode(operation["document"]) for operation in operations])
+    await run.run(_documents(bulk, first, operations))
     request.node.operations.counters.inserted(run.done, run.count)
     bulk.counts["nInserted"] += run.count
     errors = dict(run.errors)
@@ -193,6 +199,16 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> list[D
         else {"ok": 1.0, "idx": first + at, "n": 1}
         for at in range(run.done)
     ]
+
+
+def _documents(bulk: _Bulk, first: int, operations: list[Document]) -> list[bytes]:
+    """Return the documents of inserts, cut out of the message where drivers put them."""
+    raws = bulk.request.sequences.get("ops", [])[first : first + len(operations)]
+    if raws and all(map(_PLAIN_INSERT.match, raws)):
+        documents = [raw[_DOCUMENT_AT:-1] for raw in raws]
+        if all(len(one) == int.from_bytes(one[:4], "little") for one in documents):
+            return documents
+    return [bson_codec.encode(operation["document"]) for operation in operations]
 
 
 async def _update(bulk: _Bulk, index: int, operation: Document) -> Document:

@@ -55,7 +55,9 @@ class Cluster:
 
     program: tuple[str, ...] = ("-m", "psdb")
 
-    def __init__(self, dbpath: Path, *flags: str, port: int = 0) -> None:
+    def __init__(self, dbpath: Path, *flags: str, port: int = 0, checkout: Path = ROOT) -> None:
+        self.checkout = checkout
+        self.python = sys.executable if checkout == ROOT else str(checkout / ".venv/bin/python")
         self.dbpath = dbpath
         self._arguments = ["up", "--dbpath", str(dbpath), "--port", str(port), *flags]
         self.process: subprocess.Popen[str] | None = None
@@ -70,8 +72,8 @@ class Cluster:
         errors = (self.dbpath.parent / f"{self.dbpath.name}.err").open("ab")
         with errors:
             self.process = subprocess.Popen(
-                [sys.executable, *self.program, *self._arguments], stdout=subprocess.PIPE,
-                stderr=errors, stdin=subprocess.DEVNULL, cwd=ROOT, text=True,
+                [self.python, *self.program, *self._arguments], stdout=subprocess.PIPE,
+                stderr=errors, stdin=subprocess.DEVNULL, cwd=self.checkout, text=True,
             )
         for files in (self.dbpath / "*.log", self.dbpath.parent / f"{self.dbpath.name}.err"):
             LOGS.watch(files, lambda: self.process.poll() is None)
