@@ -27,7 +27,6 @@ import math
 import struct
 from collections.abc import Callable, Mapping
 from itertools import repeat
-from operator import neg
 from typing import Any, Final, Protocol
 
 from bson.binary import Binary
@@ -158,10 +157,12 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
 
 
 def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
-    """Return the keys of many values; those of positive integers take no call of Python."""
-    if set(map(type, values)) == {int} and min(values) > 0 and max(values) <= _EXACT_INT:
-        return list(map(_pack_number, repeat(_NUMBER_BYTE), map(neg, values)))
-    return [key(value, collation) for value in values]
+    """Return the keys of many values; those of positive integers take no frame each."""
+    return [
+        _pack_number(_NUMBER_BYTE, -value) if type(value) is int and 0 < value <= _EXACT_INT
+        else key(value, collation)
+        for value in values
+    ]
 
 
 def descending(key: bytes) -> bytes:

@@ -71,6 +71,9 @@ class KeyPattern:
 
     def document_key(self, document: Document) -> Document:
         """Return what names a document: the key's fields as it has them, then its `_id`."""
+        single = self._single
+        if single is not None and single in document and "_id" in document:
+            return {single: document[single], "_id": document["_id"]}
         found: Document = {}
         for name, (parts, _) in zip(self.names, self._fields, strict=True):
             value = paths.get(document, parts)

@@ -70,14 +70,17 @@ class CompiledRegex:
 
     """
 
-    __slots__ = ("_find", "is_bounded", "options", "pattern", "prefix", "prefix_is_all", "test")
+    __slots__ = (
+        "_find", "is_bounded", "literal", "options", "pattern", "prefix", "prefix_is_all", "test",
+    )
 
     def __init__(self, pattern: str, options: str) -> None:
         self.pattern = pattern
         self.options = options
         self.prefix, self.prefix_is_all = prefix_text(pattern, options)
         """What every matching text begins with, and whether each such text matches."""
-        literal = literal_text(pattern, options)
+        self.literal = literal = literal_text(pattern, options)
+        """The text that it stands for, where it has no operator."""
         self.is_bounded = literal is not None or repetitions(pattern, options) in (0, 1)
         """Cheap on every text of ordinary length; others may take up to the time limit."""
         search = _compile_find(pattern, options, literal)

@@ -19,7 +19,8 @@ class StoreOptions(Struct, frozen=True):
         alone: The member is its group's only voter: what is durable is committed, and `open`
             elects itself at once. Otherwise the Raft driver moves the commit index.
         background: Run checkpoints by log size and time; off, only `checkpoint()` does.
-        segment_bytes: A journal segment is closed when it has grown beyond this.
+        segment_bytes: A journal segment is closed when it has grown beyond this. A start verifies
+            the last one whole, however much of it the data files hold.
         oplog_bytes: Journal kept for oplog readers; older segments go at checkpoints.
         oplog_retention_ms: Journal younger than this is kept whatever its size.
         checkpoint_log_bytes: A checkpoint begins when the log grew by this since the last.
@@ -44,7 +45,7 @@ class StoreOptions(Struct, frozen=True):
 
     alone: bool = True
     background: bool = True
-    segment_bytes: int = 64 * 1024 * 1024
+    segment_bytes: int = 16 * 1024 * 1024
     oplog_bytes: int = 990 * 1024 * 1024
     oplog_retention_ms: int = 0
     checkpoint_log_bytes: int = 64 * 1024 * 1024

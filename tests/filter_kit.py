@@ -38,6 +38,14 @@ def with_ids(docs: Sequence[Any]) -> list[dict[str, Any]]:
     return out
 
 
+def scanned(filter_: Any, docs: list[Any]) -> list[Any]:
+    """Scan by columns: all at once, and each with its twin, where a column has one type."""
+    found = filter_.scan.batch(docs, ENV)
+    twice = [one for doc in docs for one in filter_.scan.batch([doc, doc], ENV)]
+    assert list(map(id, twice)) == [id(doc) for doc in found for _ in range(2)]
+    return found
+
+
 def find(docs: Sequence[Any], spec: dict[str, Any], ctx: CompileContext = CTX) -> Any:
     """Return the ids that match, or the MongoError; the scan must agree with single matches."""
     try:
@@ -46,7 +54,7 @@ def find(docs: Sequence[Any], spec: dict[str, Any], ctx: CompileContext = CTX) -
         single = [doc["_id"] for doc in numbered if filter_.matches(doc, ENV)]
     except MongoError as error:
         return error
-    assert [doc["_id"] for doc in filter_.batch(numbered, ENV)] == single
+    assert [doc["_id"] for doc in scanned(filter_, numbered)] == single
     return single
 
 

@@ -21,6 +21,7 @@ from psdb_base.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_store.engine import Engine
+from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
 from psdb_world.ports import World
@@ -78,7 +79,7 @@ class Workload:
             await self.create()
             return
         c = self.rng.choice(collections)
-        operations = [self.write] * 12 + [
+        operations = [self.write] * 10 + [self.write_alone] * 2 + [
             self.checkpoint, self.checkpoint, self.index, self.index, self.create, self.drop,
             self.rename, self.drop_index, self.modify,
         ]  # fmt: skip
@@ -109,6 +110,27 @@ class Workload:
             end = self.engine.log_end
             await self.engine.committed(end)
             self.acknowledged = end
+
+    async def write_alone(self, c: Collection) -> None:
+        """Write as a lane does for one client: statement after statement, each waited for."""
+        engine = self.engine
+
+        def acknowledge(_at: int) -> None:
+            self.acknowledged = engine.log_end + 1
+
+        for _ in range(self.rng.randint(2, 5)):
+            engine.journal.hold(1)
+            try:
+                with engine.unit() as unit:
+                    self.effect(unit, c, retry=True)
+                    if unit.effects:
+                        runs = [(0, 0, encode({"n": 1}))]
+                        session = SessionPart(SessionId(b"\7" * 16), self.serial, runs)
+                        unit.commit_statement(session, engine.world.clock.now_ms(), acknowledge)
+                self.note()
+            finally:
+                engine.journal.release()
+            await self.done()
 
     async def prepare(self, c: Collection) -> None:
         """Prepare a transaction, which nobody sees anything of."""

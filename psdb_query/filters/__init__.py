@@ -1,6 +1,6 @@
 """Filters: MongoDB's query language compiled once per shape.
 
-`compile_filter` gives a `Filter` whose `matches` and `batch` are plain closures, together with
+`compile_filter` gives a `Filter` whose `matches` is a plain closure, together with
 the parsed tree that the planner, the router and upserts read.
 """
 

@@ -1,259 +1,173 @@
-"""Scans of decoded documents: one list comprehension a shape of filter.
+"""Filters over many documents at once: by columns, as far as their conditions have any.
 
-The commonest shapes (one top-level field against a number or a string) are spelt out, so that
-a document costs no function call; what is rare (arrays, decimals, symbols) takes the general
-path. Everything else calls the compiled match.
+Each condition narrows down a list of places, and the next one looks at those that are left. What
+needs whole documents (`$expr`, scripts, positions in arrays) calls the compiled match.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import compress, filterfalse
 from typing import Any, Final, TypeAlias
 
-from bson.decimal128 import Decimal128
-from bson.int64 import Int64
+from msgspec import Struct
 
-from psdb_base.values import Symbol
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
-from psdb_query.filters.build import Match, compile_match
-from psdb_query.filters.predicates import is_nan
+from psdb_query.filters.build import compile_match, compile_test, is_leaf, looks_at_elements
+from psdb_query.filters.columns import Column, Columns, Places, columns_of, has_column
+from psdb_query.filters.kernels import KERNELS
 
 Batch: TypeAlias = Callable[[list[Any], Env], list[Any]]
 """`(documents, env) -> those that match`."""
-
-_RARE_NUMBER: Final = frozenset({Decimal128, Int64, list})
-_RARE_STRING: Final = frozenset({Symbol, list})
-_NUMBERS: Final = frozenset({Int64, float, int})
+Narrow: TypeAlias = Callable[[Columns, Places], Places]
+"""Returns those of some places that match."""
 
 
-def compile_batch(node: tree.Node, match: Match, ctx: CompileContext) -> Batch:
-    """Return the fastest scan for a filter; `match` is its compiled form."""
-    if isinstance(node, tree.And) and node.children:
-        return _conjunction([compile_batch(n, compile_match(n, ctx), ctx) for n in node.children])
+class Sieve(Struct, frozen=True):
+    """A condition that is answered from the columns of these paths."""
+
+    paths: frozenset[str]
+    narrow: Narrow
+
+
+class Scan(Struct, frozen=True):
+    """A filter in two parts, either of which may be absent: what columns answer, and the rest."""
+
+    sieve: Sieve | None
+    rest: Batch | None
+
+    def batch(self, documents: list[Any], env: Env) -> list[Any]:
+        """Return the documents that match, in order."""
+        if self.sieve is not None:
+            columns = columns_of(documents, self.sieve.paths)
+            documents = [documents[at] for at in self.sieve.narrow(columns, range(len(documents)))]
+        elif self.rest is None:
+            return list(documents)
+        return documents if self.rest is None else self.rest(documents, env)
+
+
+def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
+    """Compile a filter for batches."""
+    cheap_first = sorted(_conjuncts(node), key=lambda part: isinstance(part, tree.Regex))
+    parts = [(part, _sieve(part, ctx)) for part in cheap_first]
+    sieves = [sieve for _, sieve in parts if sieve is not None]
+    rest = [_by_documents(part, ctx) for part, sieve in parts if sieve is None]
+
+    def all_of_rest(documents: list[Any], env: Env) -> list[Any]:
+        for scan in rest:
+            documents = scan(documents, env)
+        return documents
+
+    return Scan(_all_of(sieves) if sieves else None, all_of_rest if rest else None)
+
+
+def _conjuncts(node: tree.Node) -> list[tree.Node]:
+    if isinstance(node, tree.And):
+        return [part for child in node.children for part in _conjuncts(child)]
+    return [node]
+
+
+def _by_documents(node: tree.Node, ctx: CompileContext) -> Batch:
     if isinstance(node, tree.Guard):
         select = node.rule.select
-        return lambda docs, _env: select(docs)
-    if isinstance(node, tree.Compare) and "." not in node.path:
-        kind = node.value.__class__
-        if kind in _NUMBERS and not is_nan(node.value):
-            value = node.value if kind is float else int(node.value)
-            return _NUMBER[node.op](node.path, value, match)
-        if kind is str and ctx.collation is None:
-            return _STRING[node.op](node.path, node.value, match)
-    if isinstance(node, tree.Regex) and "." not in node.path:
-        return _pattern_in(node, match)
-    if isinstance(node, tree.In) and "." not in node.path and ctx.collation is None:
-        kinds = {value.__class__ for value in node.values}
-        if kinds == {str} and not node.regexes:
-            return _strings_in(node.path, frozenset(node.values), match)
-    if isinstance(node, tree.And) and not node.children:
-        return lambda docs, _env: list(docs)
-    return lambda docs, env: [doc for doc in docs if match(doc, env)]
+        return lambda documents, _env: select(documents)
+    match = compile_match(node, ctx)
+    return lambda documents, env: [one for one in documents if match(one, env)]
 
 
-def _conjunction(scans: list[Batch]) -> Batch:
-    """Scan for the first condition, what is left for the second, and so on."""
-
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        for next_scan in scans:
-            docs = next_scan(docs, env)
-        return docs
-
-    return scan
-
-
-def _pattern_in(node: tree.Regex, match: Match) -> Batch:
-    from psdb_query.regex_engine import quick_search
-
-    name, (search, longest) = node.path, quick_search(node.pattern, node.options)
-
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if (
-                search(value)
-                if (value := doc.get(name)).__class__ is str and len(value) <= longest
-                and value.isascii()
-                else match(doc, env)
-            )
-        ]
-
-    return scan
+def _sieve(node: Any, ctx: CompileContext) -> Sieve | None:
+    """Compile a condition for columns; None where a part of it has none."""
+    if is_leaf(node):
+        return _leaf(node, ctx) if has_column(node.path) else None
+    if type(node) not in _JOINS:
+        return None
+    sieves = []
+    for child in (node.child,) if isinstance(node, tree.Not) else node.children:
+        if (sieve := _sieve(child, ctx)) is None:
+            return None
+        sieves.append(sieve)
+    return _JOINS[type(node)](sieves)
 
 
-def _number_eq(name: str, operand: float, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if (
-                ((kind := (value := doc.get(name)).__class__) is int or kind is float)
-                and value == operand
-            )
-            or (kind in _RARE_NUMBER and match(doc, env))
-        ]
-
-    return scan
+def _paths(sieves: list[Sieve]) -> frozenset[str]:
+    return frozenset().union(*[sieve.paths for sieve in sieves])
 
 
-def _number_gt(name: str, operand: float, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if (
-                ((kind := (value := doc.get(name)).__class__) is int or kind is float)
-                and value > operand
-            )
-            or (kind in _RARE_NUMBER and match(doc, env))
-        ]
-
-    return scan
+def _without(places: Places, others: Places) -> Places:
+    return list(filterfalse(set(others).__contains__, places)) if others else places
 
 
-def _number_gte(name: str, operand: float, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if (
-                ((kind := (value := doc.get(name)).__class__) is int or kind is float)
-                and value >= operand
-            )
-            or (kind in _RARE_NUMBER and match(doc, env))
-        ]
+def _all_of(sieves: list[Sieve]) -> Sieve:
+    def narrow(columns: Columns, places: Places) -> Places:
+        for sieve in sieves:
+            places = places and sieve.narrow(columns, places)
+        return places
 
-    return scan
+    return sieves[0] if len(sieves) == 1 else Sieve(_paths(sieves), narrow)
 
 
-def _number_lt(name: str, operand: float, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if (
-                ((kind := (value := doc.get(name)).__class__) is int or kind is float)
-                and value < operand
-            )
-            or (kind in _RARE_NUMBER and match(doc, env))
-        ]
+def _none_of(sieves: list[Sieve]) -> Sieve:
+    def narrow(columns: Columns, places: Places) -> Places:
+        for sieve in sieves:
+            places = places and _without(places, sieve.narrow(columns, places))
+        return places
 
-    return scan
+    return Sieve(_paths(sieves), narrow)
 
 
-def _number_lte(name: str, operand: float, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if (
-                ((kind := (value := doc.get(name)).__class__) is int or kind is float)
-                and value <= operand
-            )
-            or (kind in _RARE_NUMBER and match(doc, env))
-        ]
+def _any_of(sieves: list[Sieve]) -> Sieve:
+    def narrow(columns: Columns, places: Places) -> Places:
+        found: list[int] = []
+        latest: Places = ()
+        for sieve in sieves:
+            places = _without(places, latest)
+            latest = places and sieve.narrow(columns, places)
+            found += latest
+        return sorted(found)
 
-    return scan
+    return Sieve(_paths(sieves), narrow)
 
 
-def _string_eq(name: str, operand: str, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        try:
-            return [
-                doc
-                for doc in docs
-                if (value := doc[name]) == operand
-                or (
-                    value.__class__ is not str
-                    and value.__class__ in _RARE_STRING
-                    and match(doc, env)
-                )
-            ]
-        except KeyError:  # a document has no such field
-            return [
-                doc
-                for doc in docs
-                if (value := doc.get(name)) == operand
-                or (value.__class__ in _RARE_STRING and match(doc, env))
-            ]
-
-    return scan
-
-
-def _strings_in(name: str, operands: frozenset[str], match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if ((kind := (value := doc.get(name)).__class__) is str and value in operands)
-            or (kind in _RARE_STRING and match(doc, env))
-        ]
-
-    return scan
-
-
-def _string_gt(name: str, operand: str, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if ((kind := (value := doc.get(name)).__class__) is str and value > operand)
-            or (kind in _RARE_STRING and match(doc, env))
-        ]
-
-    return scan
-
-
-def _string_gte(name: str, operand: str, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if ((kind := (value := doc.get(name)).__class__) is str and value >= operand)
-            or (kind in _RARE_STRING and match(doc, env))
-        ]
-
-    return scan
-
-
-def _string_lt(name: str, operand: str, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if ((kind := (value := doc.get(name)).__class__) is str and value < operand)
-            or (kind in _RARE_STRING and match(doc, env))
-        ]
-
-    return scan
-
-
-def _string_lte(name: str, operand: str, match: Match) -> Batch:
-    def scan(docs: list[Any], env: Env) -> list[Any]:
-        return [
-            doc
-            for doc in docs
-            if ((kind := (value := doc.get(name)).__class__) is str and value <= operand)
-            or (kind in _RARE_STRING and match(doc, env))
-        ]
-
-    return scan
-
-
-_NUMBER: Final[dict[tree.CompareOp, Callable[[str, float, Match], Batch]]] = {
-    "$eq": _number_eq,
-    "$gt": _number_gt,
-    "$gte": _number_gte,
-    "$lt": _number_lt,
-    "$lte": _number_lte,
+_JOINS: Final[dict[type, Callable[[list[Sieve]], Sieve]]] = {
+    tree.And: _all_of, tree.Nor: _none_of, tree.Not: _none_of, tree.Or: _any_of,
 }
 
-_STRING: Final[dict[tree.CompareOp, Callable[[str, str, Match], Batch]]] = {
-    "$eq": _string_eq,
-    "$gt": _string_gt,
-    "$gte": _string_gte,
-    "$lt": _string_lt,
-    "$lte": _string_lte,
-}
+
+def _leaf(node: Any, ctx: CompileContext) -> Sieve:
+    path, test = node.path, compile_test(node, ctx)
+    kernel = KERNELS[type(node)](node, ctx) if type(node) in KERNELS else None
+    by_elements = looks_at_elements(node) and not isinstance(node, tree.Exists)
+
+    def passing(column: Column) -> list[int]:
+        verdicts = None if kernel is None else kernel(column)
+        if verdicts is None:
+            verdicts = map(test, column.values)
+        return list(compress(column.owners, verdicts))
+
+    def narrow(columns: Columns, places: Places) -> Places:
+        column = columns[path]
+        if not (by_elements and list in column.kinds):
+            found = passing(column.only(places))
+            return found if type(column.owners) is range else list(dict.fromkeys(found))
+        found = passing(column.elements.only(places))
+        if kernel is None or len(column.kinds) > 1:
+            found = sorted(found + passing(column.only(places)))
+        return list(dict.fromkeys(found))
+
+    inner = _sieve(node.child, ctx) if isinstance(node, tree.ElemMatchObject) else None
+    return Sieve(frozenset((path,)), narrow if inner is None else _within(path, inner, narrow))
+
+
+def _within(path: str, inner: Sieve, otherwise: Narrow) -> Narrow:
+    """Answer an `$elemMatch` from the columns of the elements, where these are all objects."""
+
+    def narrow(columns: Columns, places: Places) -> Places:
+        elements = columns[path].elements
+        if not elements.kinds <= {dict}:
+            return otherwise(columns, places)
+        elements.inner |= columns_of(elements.values, inner.paths.difference(elements.inner))
+        found = inner.narrow(elements.inner, elements.indexes_of(places))
+        return list(dict.fromkeys([elements.owners[at] for at in found]))
+
+    return narrow

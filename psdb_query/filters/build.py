@@ -32,6 +32,11 @@ def compile_test(node: Any, ctx: CompileContext) -> Test:
     return TESTS[type(node)](node, ctx)
 
 
+def is_leaf(node: tree.Node) -> bool:
+    """Tell whether a node is one test of what its path gives."""
+    return COMPILERS[type(node)] is _match_leaf
+
+
 def looks_at_elements(node: Any) -> bool:
     """Tell whether an array at the end of the path gives its elements to the test as well."""
     return type(node) not in _WHOLE_ARRAY

@@ -11,12 +11,15 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
-from psdb_query.filters.batch import Batch, compile_batch
+from psdb_query.filters.batch import Scan, compile_scan
 from psdb_query.filters.build import Match, compile_match
 from psdb_query.filters.normal_order import in_normal_order
 from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
+
+_FEW: Final = 32
+"""For fewer documents than this, columns do not pay."""
 
 
 class Filter:
@@ -26,7 +29,6 @@ class Filter:
         spec: The filter as given.
         tree: Its parsed form.
         matches: `(document, env) -> bool`.
-        batch: `(documents, env) -> those that match`, in order; the fast form of a scan.
         paths: Dotted paths it reads; `""` stands for the whole document.
         is_scripted: It is costly or loops over arrays, and a script engine is there: it should be
             evaluated away from the event loop.
@@ -43,7 +45,7 @@ class Filter:
     __slots__ = (
         "_ctx",
         "_position",
-        "batch",
+        "_scan",
         "guard",
         "is_costly",
         "is_scripted",
@@ -61,7 +63,7 @@ class Filter:
         self.tree = node
         self._ctx = ctx
         self.matches: Match = compile_match(node, ctx)
-        self.batch: Batch = compile_batch(node, self.matches, ctx)
+        self._scan: Scan | None = None
         self.paths: frozenset[str] = frozenset(_paths(node))
         self.is_trivial = _is_trivial(node)
         nodes = list(walk(node))
@@ -82,6 +84,19 @@ class Filter:
         self.near: Near | None = Near(nears[0]) if nears else None
         self.text: tree.Text | None = texts[0] if texts else None
         self._position: Position | None = None
+
+    @property
+    def scan(self) -> Scan:
+        """Its form for many documents at once, compiled when it is first needed."""
+        if self._scan is None:
+            self._scan = compile_scan(self.tree, self._ctx)
+        return self._scan
+
+    def batch(self, documents: list[Any], env: Env) -> list[Any]:
+        """Return the documents that match, in order."""
+        if len(documents) < _FEW or self.is_scripted:
+            return [document for document in documents if self.matches(document, env)]
+        return self.scan.batch(documents, env)
 
     def match_position(self, document: Document, env: Env) -> str | None:
         """Return the array index that the `$` of an update or a projection stands for.

@@ -31,7 +31,7 @@ PLAIN_NUMBERS: Final = frozenset({Int64, float, int})
 """Numbers that Python compares exactly by itself."""
 
 _Relation: TypeAlias = Callable[[Any, Any], bool]
-_RELATIONS: Final[dict[CompareOp, _Relation]] = {
+RELATIONS: Final[dict[CompareOp, _Relation]] = {
     "$eq": operator.eq,
     "$gt": operator.gt,
     "$gte": operator.ge,
@@ -74,7 +74,7 @@ _SELF_EQUAL: Final = frozenset({ObjectId, bool})
 
 
 def _plain_number(op: CompareOp, operand: float) -> Test:
-    relation = _RELATIONS[op]
+    relation = RELATIONS[op]
     rare = _decimal(op, operand)
     numbers = PLAIN_NUMBERS
 
@@ -89,7 +89,7 @@ def _plain_number(op: CompareOp, operand: float) -> Test:
 
 def _decimal(op: CompareOp, operand: Any) -> Test:
     """Compare a decimal value; NaN is equal to NaN and stands in no other relation."""
-    relation = _RELATIONS[op]
+    relation = RELATIONS[op]
 
     def test(value: Any) -> bool:
         return not is_nan(value) and relation(order.compare(value, operand), 0)
@@ -108,7 +108,7 @@ def _number(op: CompareOp, operand: Any) -> Test:
 
 
 def _string(op: CompareOp, operand: str) -> Test:
-    relation = _RELATIONS[op]
+    relation = RELATIONS[op]
 
     def test(value: Any) -> bool:
         kind = value.__class__
@@ -142,18 +142,18 @@ def _same(operand: Any) -> Test:
 
 
 def _date(op: CompareOp, operand_ms: int) -> Test:
-    relation = _RELATIONS[op]
+    relation = RELATIONS[op]
     return lambda value: (
-        value.__class__ is DatetimeMS and relation(_milliseconds(value), operand_ms)
+        value.__class__ is DatetimeMS and relation(milliseconds(value), operand_ms)
     )
 
 
 # `int(value)` would call a method written in Python for each document.
-_milliseconds: Final = operator.attrgetter("_value")
+milliseconds: Final = operator.attrgetter("_value")
 
 
 def _generic(op: CompareOp, operand: Any, collation: Any) -> Test:
-    relation = _RELATIONS[op]
+    relation = RELATIONS[op]
     rank = order.type_rank(operand)
     key = order.key(operand, collation)
 

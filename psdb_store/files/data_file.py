@@ -21,6 +21,7 @@ import msgspec
 import orjson
 
 from psdb_base.extjson import EXACT
+from psdb_base.values import MISSING
 from psdb_store.failures import StorageDamagedError, newer_format
 from psdb_store.log.lines import PREFIX_BYTES, is_sound, seal
 from psdb_world.ports import Disk, DiskFile
@@ -182,6 +183,20 @@ class Line(msgspec.Struct, gc=False):
     rid: int = 0
     o: Any = None
     gone: int = 0
+
+
+class _Identified(msgspec.Struct, frozen=True, gc=False):
+    id: Any = msgspec.field(name="_id", default=MISSING)
+
+
+class IdLine(msgspec.Struct, gc=False):
+    """A line of which only the number and the `_id` are read; a deletion's has neither."""
+
+    rid: int = 0
+    o: _Identified = _Identified()
+
+
+parse_ids: Final = msgspec.json.Decoder(IdLine).decode_lines
 
 
 def line_parser(names: list[str] | None) -> Callable[[bytes], list[Line]]:

@@ -11,7 +11,7 @@ from bson.objectid import ObjectId
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode
 from psdb_base.extjson import BETWEEN_LINES, EXACT, from_json, joined_lines, raw_from_line
-from psdb_base.values import MISSING, Document
+from psdb_base.values import Document
 
 
 def read_document(value: dict[str, Any], forms: int = -1) -> tuple[bytes, Document, bool]:
@@ -56,10 +56,9 @@ def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[b
     return list(map(read_plain, values, map(bytes.count, lines, repeat(b'{"$')))), lines
 
 
-def id_keys(values: list[dict[str, Any]], collation: order.Collation | None) -> list[bytes]:
-    """Return the keys of the `_id`s of such JSON values."""
-    ids = [value.get("_id", MISSING) for value in values]
-    if dict not in set(map(type, ids)):
+def id_keys(ids: list[Any], collation: order.Collation | None, *, has_forms: bool) -> list[bytes]:
+    """Return the keys of the `_id`s of plain documents, given as JSON values."""
+    if not has_forms or dict not in set(map(type, ids)):
         return order.keys(ids, collation)
     return [
         order.OBJECT_ID_LEAD + bytes.fromhex(one["$oid"]) if type(one) is dict and "$oid" in one

@@ -11,16 +11,17 @@ a checkpoint saved it, a step-down undid it, and it was committed after all.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from array import array
 from contextlib import nullcontext
 from functools import partial
 from io import BytesIO
 from itertools import accumulate
+from operator import lt
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
 from psdb_base.extjson import EXACT
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_store.failures import StorageDamagedError
 from psdb_store.files.data_file import (
     THREAD,
@@ -31,6 +32,7 @@ from psdb_store.files.data_file import (
     check_header,
     cut_rest,
     line_parser,
+    parse_ids,
     verify,
 )
 from psdb_store.files.document_json import id_keys, read_document, read_plain
@@ -199,8 +201,9 @@ class _Loader:
         self._lazy = lazy
         self._offset = 0
         self._resident: dict[int, Record] = {}
-        self._rids: list[int] = []
+        self._rids = array("q")
         self._id_keys: list[bytes] = []
+        self._ascends = True
         self._indexes = [one for one in c.indexes.values() if not isinstance(one, IdIndex)]
         self._entries: list[list[bytes]] = [[] for _ in self._indexes]
         self._fresh: dict[int, Document] = {}
@@ -222,33 +225,47 @@ class _Loader:
 
     def _take_lines(self, lines: list[bytes]) -> None:
         block = b"".join(lines)
-        parsed = self._parse(block)
         offsets = list(accumulate(map(len, lines), initial=self._offset))
         self._offset = offsets.pop()
-        if not (self._lazy and self._all_at_once(block, parsed, offsets)):
-            for line, fields, offset in zip(lines, parsed, offsets, strict=True):
+        if not (self._lazy and self._all_at_once(block, offsets)):
+            for line, fields, offset in zip(lines, self._parse(block), offsets, strict=True):
                 self._one(line, fields, offset)
         self._enter()
 
-    def _all_at_once(self, block: bytes, parsed: list[Line], offsets: list[int]) -> bool:
+    def _all_at_once(self, block: bytes, offsets: list[int]) -> bool:
         """Take in cold records; False where a line is a deletion, exact, or changes an index."""
-        rids, has_forms = [line.rid for line in parsed], b"$" in block
-        if self._c.is_timeseries or not all(rids) or (has_forms and EXACT.encode() in block):
+        has_forms = b"$" in block
+        if self._c.is_timeseries or (has_forms and EXACT.encode() in block):
             return False
-        docs = [line.o for line in parsed]
-        if self._indexes and not (
-            len(set(rids)) == len(rids)
-            and self.records.keys().isdisjoint(rids) and self._again.keys().isdisjoint(rids)
-        ):
+        parsed: list[Any] = self._parse(block) if self._indexes else parse_ids(block)
+        rids = [line.rid for line in parsed]
+        if not all(rids) or (self._indexes and not self._are_new(rids)):
             return False
-        self._id_keys += id_keys(docs, self._c.collation)
         if self._indexes:
-            docs = list(map(read_plain, docs)) if has_forms else docs
-            self._fresh.update(zip(rids, docs, strict=True))
-        self._rids += rids
+            docs = [line.o for line in parsed]
+            ids = [doc.get("_id", MISSING) for doc in docs]
+            self._fresh.update(zip(rids, map(read_plain, docs) if has_forms else docs, strict=True))
+        else:
+            ids = [line.o.id for line in parsed]
+        self._note(rids, id_keys(ids, self._c.collation, has_forms=has_forms))
         self.records.update(zip(rids, cold_records(rids, self._at, self._home), strict=True))
         self._home.offsets.put_all(rids, offsets)
         return True
+
+    def _note(self, rids: list[int], keys: list[bytes]) -> None:
+        """Keep numbers and keys of lines; they go into their table while they are in the cache."""
+        before = self._rids[-1] if self._rids else 0
+        self._ascends = self._ascends and all(map(lt, [before, *rids], rids))
+        if self._ascends:
+            self._c.ids.update(zip(keys, rids, strict=True))
+        self._rids.fromlist(rids)
+        self._id_keys += keys
+
+    def _are_new(self, rids: list[int]) -> bool:
+        return (
+            len(set(rids)) == len(rids)
+            and self.records.keys().isdisjoint(rids) and self._again.keys().isdisjoint(rids)
+        )
 
     def _one(self, line: bytes, parsed: Line, offset: int) -> None:
         """Take in one line."""
@@ -264,8 +281,7 @@ class _Loader:
             raw, doc, plain = read_document(value, forms)
             record = Record(rid, raw, self._at, doc=None if plain else NOT_PLAIN, home=self._home)
             self._resident[rid] = record
-        self._rids.append(rid)
-        self._id_keys.append(self._c.key_of(doc, rid))
+        self._note([rid], [self._c.key_of(doc, rid)])
         if self._indexes:
             if rid in self.records or rid in self._again:  # gone, and there again
                 self._enter()
@@ -326,10 +342,13 @@ class _Loader:
         if not self._lazy:
             data_size_bytes = sum([len(record.raw) for record in resident])
         self._home.settle_all(resident, len(records), data_size_bytes)
-        keys: Iterable[bytes] = self._id_keys
-        if len(self._rids) > len(records):  # lines were replaced
-            keys = map(dict(zip(self._rids, keys, strict=True)).__getitem__, records)
-        self._c.load(records, keys, data_size_bytes)
+        rids = self._rids
+        if not self._ascends or len(rids) > len(records):  # lines were replaced
+            keys = dict(zip(rids, self._id_keys, strict=True))
+            self._c.ids.clear()
+            self._c.ids.update(zip(map(keys.__getitem__, records), records, strict=True))
+            rids = array("q", sorted(records))
+        self._c.load(records, rids, data_size_bytes)
         for number, index in enumerate(self._indexes):
             index.fill(self._final(self._entries[number], number))
 

@@ -8,7 +8,8 @@ While small writes keep coming, the newest segment ends in blanks that they go o
 The blanks are cut, durably, when it is quiet and before another segment begins. To a start after a
 crash they are a torn tail.
 
-Invariant: `room` is above 0 only while all that was appended is durable and the thread is idle.
+Invariant: `room` is above 0 only while all that was appended is durable, no write is under way, and
+the timer for quiet is set.
 """
 
 from __future__ import annotations
@@ -396,8 +397,8 @@ class Journal:
     def _on_quiet(self, writes: int) -> None:
         self._quiet = None
         if self.failure is not None or self._writing is not None or self._scheduled:
-            return
-        if writes != self._writes:
+            self.room = 0  # the next write has to set this timer again
+        elif writes != self._writes:
             self._watch_quiet()
         elif self._noted < self.durable.index:
             self._write([], 0, self.durable)

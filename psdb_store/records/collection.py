@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Iterable, Iterator
+from collections.abc import Awaitable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import orjson
@@ -20,7 +20,8 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.excerpts import BLOCK_BITS, Block, Excerpts
+from psdb_store.records.blocks import BLOCK_BITS, Block
+from psdb_store.records.excerpts import Excerpts
 from psdb_store.records.record import HOT, Record, documents_of
 
 if TYPE_CHECKING:
@@ -205,26 +206,27 @@ class Collection:
         return self.excerpts.of(records, paths)
 
     def block_after(self, after: int, paths: frozenset[str]) -> tuple[Block, int] | None:
-        """Return the next records up to a block's end, and the last number looked at.
+        """Return the block of the next record, with the columns of these paths, and its end.
 
-        None is the collection's end. The documents have at least these paths.
+        None is the collection's end.
         """
         numbers = self._order
         start = bisect_right(numbers, after)
         if start == len(numbers):
             return None
         number = numbers[start] >> BLOCK_BITS
-        end = bisect_left(numbers, number + 1 << BLOCK_BITS, start)
         excerpts = self.excerpts = self.excerpts or Excerpts()
-        is_whole = after >> BLOCK_BITS < number
-        block = excerpts.block(number, paths) if is_whole else None
+        block = excerpts.block(number)
+        first, end = number << BLOCK_BITS, number + 1 << BLOCK_BITS
         if block is None:
-            records = list(filter(None, map(self.records.get, numbers[start:end])))
+            rids = numbers[bisect_left(numbers, first) : bisect_left(numbers, end)]
+            block = Block(list(filter(None, map(self.records.get, rids))))
+        if not block.columns.keys() >= paths:
+            records, is_small = block.records, self.data_size_bytes <= HOT.bytes_max
             self.warm(records)
-            block = Block(records, excerpts.of(records, paths), paths)
-            if is_whole:
-                excerpts.keep(number, block)
-        return block, numbers[end - 1]
+            documents = documents_of(records) if is_small else [one.peek() for one in records]
+            excerpts.fill(number, block, documents, paths)
+        return block, min(end - 1, numbers[-1])
 
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""
@@ -282,7 +284,7 @@ class Collection:
         self.dirty.update(zip(rids, lines, strict=True))
         self.ids.update(ids)
         if self.excerpts is not None:
-            self.excerpts.written(self.next_rid)
+            self.excerpts.written(self.next_rid)  # no later block has anything yet
         index = self.id_index
         if index is not None and index.is_built:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
@@ -297,7 +299,7 @@ class Collection:
             old.home.let_go(old)
         self.records[record.rid] = record
         if self.excerpts is not None:
-            self.excerpts.written(record.rid)
+            self.excerpts.replaced(record)
         self.dirty[record.rid] = record
         self.data_size_bytes += len(record.raw) - len(old.raw)
 
@@ -381,14 +383,9 @@ class Collection:
             return rid.to_bytes(8, "big")
         return order.key(doc.get("_id", MISSING), self.collation)
 
-    def load(
-        self, records: dict[int, Record], id_keys: Iterable[bytes], data_size_bytes: int
-    ) -> None:
-        """Take over all records of a data file at once, in any order, and their keys in that."""
-        rids = sorted(records)
-        self.records, self.excerpts = records, None
-        self.ids.update(zip(id_keys, records, strict=True))
-        self._order = array("q", rids)
+    def load(self, records: dict[int, Record], rids: array[int], data_size_bytes: int) -> None:
+        """Take over all records of a data file, and their numbers in order; `ids` has them."""
+        self.records, self._order, self.excerpts = records, rids, None
         self._first_rid = 0
         self.count = len(rids)
         self.data_size_bytes = data_size_bytes

@@ -8,6 +8,7 @@ from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages import Selector, Stage
 from psdb_shardsvr.planning.stages_combine import SortOverflowError
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 SLICE_MAX: Final = 1024
@@ -106,6 +107,10 @@ class Execution:
     def _from_buffer(self, count: int) -> list[Any]:
         """Give rows found before; a record that has changed since is looked at again."""
         rows, self._buffer = self._buffer[:count], self._buffer[count:]
+        state = self._query.state
+        if type(state) is Collection and type(rows[0]) is Record:
+            if [state.records.get(row.rid) for row in rows] == rows:
+                return rows
         return [row for row in map(self._latest, rows) if row is not None]
 
     def _latest(self, row: Any) -> Any:

@@ -8,21 +8,22 @@ latest version at the time of the pull. Rows of index stages are `(key, rid)`, o
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.bounds_ranges import KeyRanges
 from psdb_query.context import Env
+from psdb_query.filters import Filter
+from psdb_query.filters.batch import Batch, Scan, Sieve
 from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.records.blocks import BLOCK_BITS
 from psdb_store.records.collection import Collection
-from psdb_store.records.excerpts import BLOCK_BITS
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
-_BLOCKS_FROM: Final = 50_000
-"""So many documents make a scan long enough to keep lists for the next one."""
+_BLOCKS_FROM: Final = 1000
+"""So many documents make a scan long enough to keep columns for the next one."""
 
 
 class Stage:
@@ -109,8 +110,10 @@ class CollectionScan(Stage):
     def pull(self, want: int) -> list[Record]:
         """Look at the next `want` documents."""
         check_collection(self._collection)
-        if want >> BLOCK_BITS and self._filter is not None and self._goes_by_blocks(self._filter):
-            return self._pull_blocks(self._filter, want >> BLOCK_BITS)
+        if want >> BLOCK_BITS and self._filter is not None and self._goes_by_blocks():
+            sieve = self._filter.scan.sieve
+            if sieve is not None:
+                return self._pull_blocks(self._filter, sieve, want >> BLOCK_BITS)
         records = self._collection.scan(self._after, want, self._reverse)
         if self._after is not None and self._collection.collection.is_capped:
             self._check_place()
@@ -125,27 +128,29 @@ class CollectionScan(Stage):
         self.advanced += len(records)
         return records
 
-    def _goes_by_blocks(self, selector: Selector) -> bool:
-        """Tell whether it reads some fields of the latest state of a large collection."""
+    def _goes_by_blocks(self) -> bool:
+        """Tell whether it reads the latest state of a large collection, from its beginning."""
         c = self._collection
         return (
             type(c) is Collection and c.count >= _BLOCKS_FROM and not c.is_capped
-            and not c.virtual and not self._reverse and bool(selector.paths)
-            and "" not in selector.paths
+            and not c.virtual and not self._reverse
         )
 
-    def _pull_blocks(self, selector: Selector, count: int) -> list[Record]:
+    def _pull_blocks(self, selector: Selector, sieve: Sieve, count: int) -> list[Record]:
         collection, found = self._collection.collection, []
         for _ in range(count):
-            more = collection.block_after(self._after or 0, selector.paths)
+            after = self._after or 0
+            more = collection.block_after(after, sieve.paths)
             if more is None:
                 self.done = True
                 break
             block, self._after = more
-            self.works += len(block.records)
-            self.docs_examined += len(block.records)
-            found += selector.among(block.records, block.documents)
+            records, places = block.records, block.places_after(after)
+            self.works += len(places)
+            self.docs_examined += len(places)
+            found += [records[at] for at in sieve.narrow(block.columns, places)]
         collection.warm(found)
+        found = selector.finish(found, collection)
         self.advanced += len(found)
         return found
 
@@ -170,25 +175,36 @@ class CollectionScan(Stage):
 class Selector:
     """A filter over records: whole batches at once where that is faster."""
 
-    __slots__ = ("_batch", "_env", "matches", "paths")
+    __slots__ = ("_env", "_filter")
 
-    def __init__(self, filter_: Any, env: Env) -> None:
+    def __init__(self, filter_: Filter, env: Env) -> None:
         self._env = env
-        self.paths = filter_.paths
-        self._batch = filter_.batch
-        matches = filter_.matches
-        self.matches: Callable[[Record], bool] = lambda record: matches(record.document(), env)
+        self._filter = filter_
+
+    @property
+    def scan(self) -> Scan:
+        """The filter's form for batches."""
+        return self._filter.scan
+
+    def matches(self, record: Record) -> bool:
+        """Tell whether a record's document matches."""
+        return self._filter.matches(record.document(), self._env)
 
     def select(self, records: list[Record], scanned: Collection | None = None) -> list[Record]:
         """Return the records whose documents match, in order; they may be a part of a scan."""
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
-        docs = documents_of(records) if scanned is None else scanned.decoded(records, self.paths)
-        return self.among(records, docs)
+        return self._by(self._filter.batch, records, scanned)
 
-    def among(self, records: list[Record], docs: list[Document]) -> list[Record]:
-        """Return the records that match, given their documents."""
-        kept = self._batch(docs, self._env)
+    def finish(self, records: list[Record], scanned: Collection) -> list[Record]:
+        """Return those that match of records that have passed the filter's sieve."""
+        rest = self.scan.rest
+        return records if rest is None or not records else self._by(rest, records, scanned)
+
+    def _by(self, batch: Batch, records: list[Record], scanned: Collection | None) -> list[Record]:
+        paths = self._filter.paths
+        docs = documents_of(records) if scanned is None else scanned.decoded(records, paths)
+        kept = batch(docs, self._env)
         if len(kept) == len(docs):
             return records
         if not kept:

@@ -394,3 +394,13 @@ def test_check_depth_counts_levels(doc: dict[str, Any], limit: int) -> None:
         with pytest.raises(MongoError) as caught:
             bson_codec.check_depth(raw, limit)
         assert caught.value.code == Code.OVERFLOW
+
+
+@given(st.lists(bson_documents() | plain_documents(), max_size=4))
+@example([{"a": 1}, {"r": {"$ref": "c", "$id": 1}}])
+def test_many_are_decoded_as_each_is(documents: list[dict[str, Any]]) -> None:
+    raws = list(map(bson_codec.encode, documents))
+    assert repr(bson_codec.decode_all(raws)) == repr(list(map(bson_codec.decode, raws)))
+    with pytest.raises(MongoError) as caught:
+        bson_codec.decode_all([*raws, document(element(0x20, b"a"))])
+    assert caught.value.code == Code.INVALID_BSON

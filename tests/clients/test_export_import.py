@@ -123,6 +123,15 @@ def test_modes(server: Server, things: Any) -> None:
     assert list(things.find()) == [{"_id": "only"}]
 
 
+def test_extended_forms_are_read_wherever_they_begin(server: Server, things: Any) -> None:
+    plain = json.dumps({"_id": 0, "text": "x" * 1_100_000})
+    for form in ("$numberLong", "\\u0024numberLong"):
+        things.drop()
+        text = f'{plain}\n{{"_id": {{"{form}": "1"}}}}'
+        assert psdb(server, "import", "-c", "things", stdin=text).returncode == 0
+        assert list(map(type, things.distinct("_id"))) == [int, Int64]
+
+
 def test_bad_input_is_told(server: Server, things: Any) -> None:
     done = psdb(server, "import", "-c", "things", stdin='{"_id": "x"} {"_id": ')
     assert done.returncode == 1

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import bson
 import pytest
 from bson import Binary, Decimal128, Int64, Timestamp
-from pymongo import MongoClient
+from pymongo import InsertOne, MongoClient
 from pymongo.errors import BulkWriteError
 
 from psdb.testing import ReplicaSet, ShardedCluster
@@ -111,6 +111,36 @@ def test_what_the_road_asks_holds_at_once(client):
         assert other.asked.c.count_documents({}) == 10
         other.admin.command("fsyncUnlock")
         writing.result()
+
+
+@pytest.mark.parametrize("options", [{}, {"compressors": "zlib"}])
+def test_an_answer_that_leaves_early_tells_of_what_all_can_see(client, options):
+    client.early.c.drop()
+    client.early.create_collection("c")
+    before = express_count(client)
+    with MongoClient(*client.address, **options) as writer, client.early.c.watch() as stream:
+        for n in range(60):
+            reply = writer.early.command("insert", "c", documents=[{"_id": n}])
+            assert client.early.c.find_one(n) == writer.early.c.find_one(n) == {"_id": n}
+            assert next(stream)["clusterTime"] == reply["operationTime"]
+            assert reply["$clusterTime"]["clusterTime"] >= reply["operationTime"]
+    assert express_count(client) > before + 120
+
+
+def test_the_inserts_of_a_bulk_write(client):
+    things = client.bulk.c
+    things.drop()
+    rows = [{"_id": n, "v": value} for n, value in enumerate([*VALUES, bson.DBRef("c", 1)] * 30)]
+    client.bulk_write([InsertOne(row, namespace="bulk.c") for row in rows])
+    assert list(things.find()) == rows
+    twice = bson.encode({"insert": 0, "document": {"_id": "first"}, "documenT": {"_id": "last"}})
+    operations = [twice.replace(b"documenT", b"document")]
+    operations += [bson.encode({"insert": 0, "document": {"_id": "next"}})]
+    body = bson.encode({"bulkWrite": 1, "nsInfo": [{"ns": "bulk.c"}], "$db": "admin"})
+    raw = RawClient(client.address)
+    assert raw.exchange(build_op_msg(1, 0, body, sequences=[("ops", operations)]))["nInserted"] == 2
+    raw.close()
+    assert things.distinct("_id", {"_id": {"$type": "string"}}) == ["last", "next"]
 
 
 def test_a_shorter_precedent_does_not_hide_a_longer_one(client):
@@ -227,21 +257,32 @@ def test_scans_of_a_collection_that_is_not_kept_decoded(client):
 
 def test_scans_by_blocks_show_every_write(client):
     things = client.blocks.c
-    rows = {n: {"_id": n, "a": n % 500, "b": n % 3} for n in range(51_000)}
+    rows = {n: {"_id": n, "a": n % 500, "b": n % 3} for n in range(3000)}
     things.insert_many(rows.values())
 
     def check():
-        for spec in ({"a": 7}, {"a": 7, "b": 1}):
+        for spec in ({"a": 7}, {"a": 7, "b": 1}, {"b": 1}):
             wanted = [row for row in rows.values() if spec.items() <= row.items()]
             assert list(things.find(spec)) == wanted
+            whole = {**spec, "$expr": {"$gt": ["$_id", 1000]}}
+            assert list(things.find(whole)) == [row for row in wanted if row["_id"] > 1000]
+        examined = things.find({"a": 7}).explain()["executionStats"]["totalDocsExamined"]
+        assert examined == len(rows)
 
     check()
-    things.update_one({"_id": 20_000}, {"$set": {"a": 7}})
-    rows[20_000]["a"] = 7
-    things.delete_one(rows.pop(30_007))
+    things.update_one({"_id": 2000}, {"$set": {"a": 7}})
+    rows[2000]["a"] = 7
+    things.delete_one(rows.pop(1507))
+    things.delete_many({"_id": {"$gte": 200, "$lt": 800}})  # a whole block among them
+    rows = {n: row for n, row in rows.items() if not 200 <= n < 800}
     for more in ([-1], [-2, -3]):
         things.insert_many(rows.setdefault(n, {"_id": n, "a": 7, "b": 1}) for n in more)
         check()
+    with things.find({"b": 1}, batch_size=300) as cursor:
+        seen = [next(cursor)["_id"]]
+        things.update_many({"_id": {"$gt": 1500}}, {"$set": {"b": 0}})
+        seen += [row["_id"] for row in cursor]
+    assert seen == [n for n, row in rows.items() if row["b"] == 1 and n <= 1500]
     things.drop()
 
 

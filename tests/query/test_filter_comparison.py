@@ -13,7 +13,7 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from bson.timestamp import Timestamp
 
-from filter_kit import CTX, ENV, table
+from filter_kit import CTX, ENV, scanned, table
 from filter_values import DOCUMENTS, OID1, OID2
 from psdb_base.values import DBPointer, Symbol
 from psdb_query.filters import compile_filter
@@ -33,7 +33,7 @@ def all_but(names: str) -> str:
 def matching(spec: dict[str, Any]) -> str:
     """Names of the values that match, by the scan and one by one."""
     filter_ = compile_filter(spec, CTX)
-    found = [str(doc["_id"]) for doc in filter_.batch(DOCUMENTS, ENV)]
+    found = [str(doc["_id"]) for doc in scanned(filter_, DOCUMENTS)]
     assert found == [str(doc["_id"]) for doc in DOCUMENTS if filter_.matches(doc, ENV)]
     return " ".join(found)
 
@@ -357,5 +357,5 @@ def test_beneath_an_array_of_documents(case: tuple[str, Any, str]) -> None:
     filter_ = compile_filter({"x.a": {op: operand}}, CTX)
     plain = [{"_id": doc["_id"], "x": doc} for doc in DOCUMENTS]
     listed = [{"_id": doc["_id"], "x": [1, [doc], doc]} for doc in DOCUMENTS]
-    assert [doc["_id"] for doc in filter_.batch(plain, ENV)] == expected.split()
-    assert [doc["_id"] for doc in filter_.batch(listed, ENV)] == expected.split()
+    assert [doc["_id"] for doc in scanned(filter_, plain)] == expected.split()
+    assert [doc["_id"] for doc in scanned(filter_, listed)] == expected.split()

@@ -14,7 +14,7 @@ from bson.regex import Regex
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from filter_kit import CTX, ENV
+from filter_kit import CTX, ENV, scanned
 from psdb_base import order
 from psdb_base.errors import MongoError
 from psdb_base.values import MISSING, UNDEFINED
@@ -22,6 +22,7 @@ from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter
 from psdb_query.filters.build import COMPILERS, TESTS
+from psdb_query.filters.columns import columns_of
 from psdb_query.filters.parse import FIELD, PATHLESS
 from psdb_query.jsonschema.schema import KEYWORDS
 from psdb_query.projection import (
@@ -235,8 +236,29 @@ def test_compiled_equals_reference(spec: dict[str, Any], documents: list[dict[st
     filter_ = compile_filter(spec, CTX)
     expected = [document for document in documents if holds(spec, document)]
     assert [d for d in documents if filter_.matches(d, ENV)] == expected
-    found = filter_.batch(documents, ENV)
+    found = scanned(filter_, documents)
     assert [id(d) for d in found] == [id(d) for d in expected]
+
+
+_ROWS = st.lists(st.fixed_dictionaries({"a": st.integers(0, 2), "b": SCALARS}), max_size=3)
+_ALIKE = st.fixed_dictionaries({"a": _ROWS, "b": st.lists(st.integers(0, 2), max_size=3)})
+_OF_ROWS = st.builds(
+    lambda a, b: {"a": {"$elemMatch": {"a": a, "b": b}}}, st.integers(0, 2), conditions()
+)
+
+
+@settings(relaxed, max_examples=200)
+@given(st.lists(filters() | _OF_ROWS, min_size=1, max_size=3), st.lists(_ALIKE, max_size=8))
+def test_columns_that_are_kept_serve_any_filter_from_any_place(specs, documents) -> None:
+    columns = {}
+    for spec in [*specs, {"$and": specs}, {"$or": specs}]:
+        sieve, rest = (scan := compile_filter(spec, CTX).scan).sieve, scan.rest
+        if sieve is not None and rest is None:
+            columns |= columns_of(documents, sieve.paths.difference(columns))
+            for first in range(len(documents)):
+                places = range(first, len(documents))
+                wanted = [at for at in places if holds(spec, documents[at])]
+                assert list(sieve.narrow(columns, places)) == wanted
 
 
 @settings(relaxed, max_examples=100)
@@ -244,8 +266,8 @@ def test_compiled_equals_reference(spec: dict[str, Any], documents: list[dict[st
 def test_a_filter_and_its_negation_part_the_documents(
     spec: dict[str, Any], documents: list[dict[str, Any]]
 ) -> None:
-    yes = compile_filter(spec, CTX).batch(documents, ENV)
-    no = compile_filter({"$nor": [spec]}, CTX).batch(documents, ENV)
+    yes = scanned(compile_filter(spec, CTX), documents)
+    no = scanned(compile_filter({"$nor": [spec]}, CTX), documents)
     assert sorted(map(id, yes + no)) == sorted(map(id, documents))
 
 
@@ -391,7 +413,7 @@ def attempt(spec: dict[str, Any], document: dict[str, Any]) -> None:
 def run_filter(spec: dict[str, Any], document: dict[str, Any]) -> None:
     filter_ = compile_filter(spec, CTX)
     matched = filter_.matches(document, ENV)
-    assert filter_.batch([document], ENV) == ([document] if matched else [])
+    assert scanned(filter_, [document]) == ([document] if matched else [])
     filter_.match_position(document, ENV)
     if not matched:
         filter_.explain_failure(document, ENV)

@@ -13,7 +13,7 @@ from bson.min_key import MinKey
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from filter_kit import CTX, ENV, table
+from filter_kit import CTX, ENV, scanned, table
 from filter_values import DOCUMENTS, OID1, OID2
 from psdb_base.values import Symbol
 from psdb_query.filters import compile_filter
@@ -33,7 +33,7 @@ def all_but(names: str) -> str:
 def matching(spec: dict[str, Any]) -> str:
     """Names of the values that match, by the scan and one by one."""
     filter_ = compile_filter(spec, CTX)
-    found = [str(doc["_id"]) for doc in filter_.batch(DOCUMENTS, ENV)]
+    found = [str(doc["_id"]) for doc in scanned(filter_, DOCUMENTS)]
     assert found == [str(doc["_id"]) for doc in DOCUMENTS if filter_.matches(doc, ENV)]
     return " ".join(found)
 

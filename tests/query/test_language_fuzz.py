@@ -49,7 +49,7 @@ def filters(one: Statement) -> None:
     fields = [IndexField("a", 1), IndexField("b"), IndexField("a.b", 1)]
     index_bounds(Predicates(filter_.tree, dict(ENV, x=1)), fields, context(one).collation)
     matching = [doc for doc in one.documents if filter_.matches(doc, dict(ENV, x=1))]
-    assert [id(doc) for doc in filter_.batch(one.documents, dict(ENV, x=1))] == [
+    assert [id(doc) for doc in filter_.scan.batch(one.documents, dict(ENV, x=1))] == [
         id(doc) for doc in matching
     ]
     for doc in one.documents:

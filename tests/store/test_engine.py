@@ -680,7 +680,7 @@ def test_too_much_uncommitted_makes_writers_wait() -> None:
 
 def test_a_small_window_of_the_log_takes_small_segments() -> None:
     megabyte = 2**20
-    assert StoreOptions().segment_limit_bytes == 64 * megabyte
+    assert StoreOptions().segment_limit_bytes == 16 * megabyte
     assert StoreOptions(oplog_bytes=megabyte).segment_limit_bytes == megabyte
     assert StoreOptions(oplog_bytes=80 * megabyte).segment_limit_bytes == 10 * megabyte
 

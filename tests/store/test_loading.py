@@ -1,4 +1,4 @@
-"""A start that reads only ids and indexed fields finds what one that reads all does."""
+"""A start that reads by batch, or only ids and indexed fields, finds all that was there."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ VALUES = {
 
 @pytest.mark.parametrize(("kind", "field"), [
     *((kind, "k") for kind in VALUES), ("object", "k.a"), ("int", 'a"b'), ("int", "é"),
-    ("int", "$**"), ("object id", None),
+    ("int", "$**"), *((kind, None) for kind in VALUES),
 ])
 def test_a_large_collection(kind, field):
     async def scenario(world):
@@ -42,5 +42,26 @@ def test_a_large_collection(kind, field):
                 if gone:
                     unit.remove(c, value(gone))
                 unit.commit()
+
+    run(scenario, SimDisk(1))
+
+
+@pytest.mark.parametrize("kind", VALUES)
+@pytest.mark.parametrize("index", [None, {"k": 1}, {"k": 1, "z": -1}, {"$**": 1}])
+def test_inserts_that_are_applied_as_a_batch(kind, index):
+    async def scenario(world):
+        engine, value = await open_engine(world), VALUES[kind]
+        c = await engine.create_collection("db", "c%d", {})
+        if index:
+            await engine.create_index(c, {"key": index, "name": "one"})
+        for first in (480, 490, 500):
+            rows = [{"_id": value(n), "k": value(n % 3), "z": [n]} for n in range(first, first + 9)]
+            await put(engine, c, *rows)
+        wanted = state_of(engine)
+        for save in (False, True):  # by the log, then by what its reader has saved
+            await engine.close(save=save)
+            engine = await open_engine(world)
+            assert state_of(engine) == wanted
+            check_consistent(engine)
 
     run(scenario, SimDisk(1))

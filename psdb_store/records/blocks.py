@@ -1,0 +1,92 @@
+"""A block: the records of neighbouring numbers, and the columns that scans filter them by.
+
+To find each record by its number, and a value in its document, takes longer than the filter. So
+scans keep both as lists (see `excerpts`). A record that comes or goes ends its block; one that is
+changed is only noted, and the next scan takes its values anew.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from operator import attrgetter
+from types import NoneType
+from typing import Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
+from bson.objectid import ObjectId
+
+from psdb_base.values import Document, Missing
+from psdb_query.filters.columns import Column, Columns, columns_of
+from psdb_store.records.record import Record
+
+BLOCK_BITS: Final = 8
+DECODED_FACTOR: Final = 8
+"""So many times its bytes a decoded document takes."""
+_CHANGES_MAX: Final = 1 << BLOCK_BITS
+"""Each change adds to a block's size and to the types of its columns; then it is made anew."""
+_RID: Final = attrgetter("rid")
+_COLUMN_BYTES: Final = 500
+_PLACE_BYTES: Final = 16
+_VALUE_BYTES: Final = {
+    DatetimeMS: 80, Int64: 128, Missing: 0, NoneType: 0, ObjectId: 96, bool: 0, float: 32, int: 32,
+    str: 64,
+}
+"""What a value of each takes, beside a string's characters."""
+
+
+class Block:
+    """The latest versions of its records.
+
+    Attributes:
+        columns: Of their documents, once `catch_up` has agreed.
+        size_bytes: About what it keeps in memory.
+
+    """
+
+    __slots__ = ("_changed", "_changes", "columns", "records", "size_bytes")
+
+    def __init__(self, records: list[Record]) -> None:
+        self.records = records
+        self.columns: Columns = {}
+        self.size_bytes = _PLACE_BYTES * len(records)
+        self._changed: list[int] = []
+        self._changes = 0
+
+    def places_after(self, rid: int) -> range:
+        """Return the places of the records behind a number."""
+        records = self.records
+        is_whole = not records or records[0].rid > rid
+        return range(0 if is_whole else bisect_right(records, rid, key=_RID), len(records))
+
+    def add_columns(self, documents: list[Document], paths: frozenset[str]) -> None:
+        """Make those that it lacks."""
+        fresh = columns_of(documents, paths.difference(self.columns))
+        self.size_bytes += sum([_bytes_of(column, self.records) for column in fresh.values()])
+        self.columns |= fresh
+
+    def replace(self, record: Record) -> bool:
+        """Take another version of a record; False when the block is not worth keeping."""
+        place = bisect_left(self.records, record.rid, key=_RID)
+        self.records[place] = record
+        self._changed.append(place)
+        self._changes += 1
+        return self._changes < _CHANGES_MAX
+
+    def catch_up(self) -> bool:
+        """Bring the columns up to date; with False they are of no more use."""
+        if not self._changed:
+            return True
+        places, self._changed = sorted(set(self._changed)), []
+        records = [self.records[place] for place in places]
+        newer = columns_of([record.peek() for record in records], self.columns)
+        self.size_bytes += sum([_bytes_of(one, records) - _COLUMN_BYTES for one in newer.values()])
+        return all(self.columns[path].patch(places, one) for path, one in newer.items())
+
+
+def _bytes_of(column: Column, records: list[Record]) -> int:
+    if not column.kinds <= _VALUE_BYTES.keys():
+        return _COLUMN_BYTES + DECODED_FACTOR * sum([len(record.raw) for record in records])
+    texts = [value for value in column.values if type(value) is str] if str in column.kinds else ()
+    each = _PLACE_BYTES + max(map(_VALUE_BYTES.__getitem__, column.kinds), default=0)
+    return _COLUMN_BYTES + each * len(column.values) + sum(map(len, texts))
