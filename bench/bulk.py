@@ -34,7 +34,7 @@ from cluster.up import Cluster  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 30_000
-ROUNDS = 1
+ROUNDS = 5
 ROWS = [
     {"_id": n, "k": n * 7919 % 10_007, "name": f"customer {n}", "tags": [n % 5, n % 7]}
     for n in range(1, DOCUMENTS + 1)

@@ -1,33 +1,36 @@
-"""Microseconds a decoded document for twenty typical filters, and for projections.
+"""Microseconds a document of a scan, for twenty typical filters and for projections.
 
-Run as `python bench/filters.py`; it writes `bench/filters.json` too. Each figure is the best of
-several scans of the same documents, in the batches a scan is made of, so that what is measured
-is the compiled form.
+    .venv/bin/python bench/filters.py [NAME=TREE]
+
+TREE is another work tree with its own `.venv`, measured in turns. A filter is counted with, and a
+projection is read without decoding, so that the client has little to do. Each figure is the median
+of the rounds. Results: `bench/filters.json`.
 """
 
 from __future__ import annotations
 
 import json
+import statistics
 import sys
-import time
+import tempfile
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from bson.datetime_ms import DatetimeMS
+from bson.objectid import ObjectId
+
 ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT))
+sys.path[:0] = [str(ROOT / "tests")]
 
-from bson.datetime_ms import DatetimeMS  # noqa: E402
-from bson.objectid import ObjectId  # noqa: E402
+from sides import Side, timed  # noqa: E402
 
-from psdb_query.context import CompileContext, make_env  # noqa: E402
-from psdb_query.filters import compile_filter  # noqa: E402
-from psdb_query.projection import compile_projection  # noqa: E402
+from servers import Server  # noqa: E402
 
+RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 20_000
-BATCH = 256
-ROUNDS = 7
-CTX = CompileContext()
-ENV = make_env(DatetimeMS(0))
+ROUNDS = 9
 IDS = [ObjectId(i.to_bytes(12, "big")) for i in range(DOCUMENTS)]
 
 FILTERS: dict[str, dict[str, Any]] = {
@@ -83,36 +86,40 @@ def make_documents() -> list[dict[str, Any]]:
     ]
 
 
-def best(batches: list[list[dict[str, Any]]], run: Any) -> float:
-    """Microseconds a document, the best of the rounds."""
-    times = []
-    for _ in range(ROUNDS):
-        start = time.perf_counter()
-        for batch in batches:
-            run(batch)
-        times.append(time.perf_counter() - start)
-    return min(times) / DOCUMENTS * 1e6
+def count(c: Any, spec: dict[str, Any]) -> int:
+    return c.count_documents(spec, hint={"$natural": 1})
+
+
+def project(c: Any, spec: dict[str, Any]) -> int:
+    return sum(map(len, c.find_raw_batches({}, spec)))
 
 
 def main() -> None:
-    results: dict[str, dict[str, float]] = {"filters": {}, "projections": {}}
-    documents = make_documents()
-    batches = [documents[i : i + BATCH] for i in range(0, DOCUMENTS, BATCH)]
-    print(f"{'filter':28} µs/document  matches")
-    for name, spec in FILTERS.items():
-        filter_ = compile_filter(spec, CTX)
-        found = len(filter_.batch(documents, ENV))
-        figure = best(batches, lambda batch, scan=filter_.batch: scan(batch, ENV))
-        results["filters"][name] = round(figure, 3)
-        print(f"{name:28} {figure:11.3f}  {found}")
-    print(f"\n{'projection':28} µs/document")
-    for name, spec in PROJECTIONS.items():
-        apply = compile_projection(spec, CTX).apply
-        figure = best(batches, lambda batch, apply=apply: [apply(doc, ENV) for doc in batch])
-        results["projections"][name] = round(figure, 3)
-        print(f"{name:28} {figure:11.3f}")
-    path = ROOT / "bench/filters.json"
-    path.write_text(json.dumps({"unit": "microseconds a document", **results}, indent=1) + "\n")
+    """Measure in turns, and write the medians."""
+    trees = {"PSDB": str(ROOT)} | dict(one.split("=") for one in sys.argv[1:])
+    scans = [(name, count, spec) for name, spec in FILTERS.items()]
+    scans += [(f"{name} (projection)", project, spec) for name, spec in PROJECTIONS.items()]
+    found = {}
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        servers = [
+            stack.enter_context(Server.up(folder / name, tree=Path(tree)))
+            for name, tree in trees.items()
+        ]
+        collections = [Side(server.port).db.c for server in servers]
+        for c in collections:
+            c.insert_many(make_documents())
+        for what, scan, spec in scans:
+            assert len({scan(c, spec) for c in collections}) == 1 or scan is project, what
+            rounds = [
+                [timed(partial(scan, c, spec), 1) for c in collections] for _ in range(ROUNDS)
+            ]
+            found[what] = {
+                name: round(statistics.median(times) / DOCUMENTS, 3)
+                for name, times in zip(trees, zip(*rounds, strict=True), strict=True)
+            }
+            print(f"{what:38}", found[what])
+    RESULTS.write_text(json.dumps(found, indent=1) + "\n")
 
 
 if __name__ == "__main__":

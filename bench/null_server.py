@@ -2,7 +2,8 @@
 
 Run as `python bench/null_server.py PORT`; with port 0 it prints the port it got. It reads no
 more of a message than its length, its id and the first element's name, so what a real server
-needs above its times is what commands cost.
+needs above its times is what commands cost. With `--times` behind the port its replies tell the
+cluster's time, as those of a router or a member of a set must; drivers then send it back.
 """
 
 from __future__ import annotations
@@ -53,6 +54,13 @@ _REPLIES = {
     b"isMaster": _HELLO,
     b"ismaster": _HELLO,
     b"update": bson.encode({"n": 1, "nModified": 1, "ok": 1.0}),
+}
+_TIME = bson.Timestamp(1_700_000_000, 1)
+_TIMES = {
+    "$clusterTime": {
+        "clusterTime": _TIME, "signature": {"hash": bytes(20), "keyId": bson.Int64(0)},
+    },
+    "operationTime": _TIME,
 }
 
 
@@ -108,4 +116,7 @@ async def main(port: int) -> None:
 if __name__ == "__main__":
     import uvloop
 
+    if "--times" in sys.argv:
+        _OK = bson.encode(bson.decode(_OK) | _TIMES)
+        _REPLIES = {name: bson.encode(bson.decode(one) | _TIMES) for name, one in _REPLIES.items()}
     uvloop.run(main(int(sys.argv[1]) if len(sys.argv) > 1 else 0))

@@ -1,8 +1,9 @@
-"""Servers that are running on this machine, side by side: single requests, and sixteen clients.
+"""Servers that are running on this machine, side by side: twelve operations, and sixteen clients.
 
     python bench/peers.py NAME=PORT ...
 
-All have to take the PyMongo that runs this. Results: `bench/peers.json`.
+All have to take the PyMongo that runs this. A server that keeps no documents is left out where they
+are needed. Results: `bench/peers.json`, microseconds a call, and requests a second.
 """
 
 from __future__ import annotations
@@ -12,15 +13,76 @@ import multiprocessing
 import statistics
 import sys
 import time
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from sides import Side, timed
 
 RESULTS = Path(__file__).with_suffix(".json")
-CALLS = {"ping": 200, "find_one": 200, "insert_one": 100, "update_one": 100, "insert_many": 2}
-ROUNDS = 15
+DOCUMENTS = 20_000
+ROUNDS = 40
 CLIENTS = 16
+LOADS = 13
 SECONDS = 2.0
+LOAD = "16 clients, requests a second"
+Seen = dict[str, dict[str, list[float]]]
+
+
+def modify(side: Side) -> None:
+    side.db.points.find_one_and_update({"_id": 0}, {"$inc": {"n": 1}})
+
+
+CALLS: dict[str, tuple[Callable[[Side], Any], int]] = {
+    "`ping`": (Side.ping, 50),
+    "`find_one` by `_id`": (Side.find_one, 50),
+    "`insert_one`": (Side.insert_one, 50),
+    "`update_one`": (Side.update_one, 50),
+    "`find_one_and_update`": (modify, 50),
+    "`insert_many` of 1,000": (Side.insert_many, 1),
+}
+"""With the calls in a round."""
+READS: dict[str, Callable[[Any], Any]] = {
+    "find 20 by an index": lambda c: list(c.find({"shelf": 7})),
+    "count by two fields": lambda c: c.count_documents(
+        {"title": {"$regex": "7$"}, "size.pages": {"$lt": 400}}
+    ),
+    "read all": lambda c: list(c.find()),
+    "`$match` and `$group`": lambda c: list(c.aggregate([
+        {"$match": {"price": {"$gte": 500}}},
+        {"$group": {"_id": "$size.form", "sum": {"$sum": "$price"}, "last": {"$max": "$shelf"}}},
+    ])),
+    "top 10": lambda c: list(c.find().sort([("price", -1), ("_id", 1)]).limit(10)),
+    "`$lookup` for 1,000": lambda c: list(c.aggregate([
+        {"$match": {"shelf": {"$lt": 50}}},
+        {"$lookup": {"from": "shelves", "localField": "shelf", "foreignField": "_id", "as": "on"}},
+        {"$unwind": "$on"}, {"$sortByCount": "$on.room"},
+    ])),
+}
+
+
+def fill(side: Side) -> bool:
+    """Store what is read; tell whether the server has kept it."""
+    side.client.drop_database(side.db)
+    side.fill()
+    side.db.books.create_index("shelf")
+    side.db.shelves.insert_many({"_id": n, "room": f"room {n}"} for n in range(50))
+    side.db.books.insert_many(
+        {
+            "_id": n, "shelf": n % 1000, "price": n * 13 % 9973, "title": f"book {n}",
+            "marks": [n % 3, n % 11], "size": {"form": f"form {n % 50}", "pages": n % 800},
+        }
+        for n in range(DOCUMENTS)
+    )
+    return side.db.books.find_one({"_id": 0})["_id"] == 0
+
+
+def change_some(side: Side, number: int) -> None:
+    """Write all over the collection, so that no scan finds it as the one before has left it."""
+    for n in range(number, DOCUMENTS, 100):
+        side.db.books.update_one({"_id": n}, {"$inc": {"price": 1}})
 
 
 def one_of_many(port: int) -> int:
@@ -36,29 +98,36 @@ def one_of_many(port: int) -> int:
     return count
 
 
+def one_client(sides: dict[str, Side], seen: Seen) -> None:
+    """Time each operation on all servers in turns."""
+    keeping = {name: side for name, side in sides.items() if fill(side)}
+    for number in range(ROUNDS):
+        for row, (call, count) in CALLS.items():
+            for name, side in sides.items():
+                seen[row][name].append(timed(partial(call, side), count))
+        for side in keeping.values():
+            change_some(side, number)
+        for row, read in READS.items():
+            for name, side in keeping.items():
+                seen[row][name].append(timed(partial(read, side.db.books), 1))
+
+
 def main() -> None:
     """Measure in turns, and write the medians."""
     ports = {name: int(port) for name, _, port in (one.rpartition("=") for one in sys.argv[1:])}
-    seen: dict[str, dict[str, list[float]]] = {name: {} for name in ports}
+    seen: Seen = defaultdict(lambda: defaultdict(list))
     with multiprocessing.Pool(CLIENTS) as pool:
-        sides = {name: Side(port) for name, port in ports.items()}
-        for side in sides.values():
-            side.client.drop_database(side.db)
-            side.fill()
-        for _ in range(3):
+        one_client({name: Side(port) for name, port in ports.items()}, seen)
+        for _ in range(LOADS):  # last, when a JVM has compiled what it runs
             for name, port in ports.items():
-                answered = sum(pool.map(one_of_many, [port] * CLIENTS, 1))
-                seen[name].setdefault("load", []).append(answered / SECONDS)
-    for _ in range(ROUNDS):
-        for call, count in CALLS.items():
-            for name, side in sides.items():
-                seen[name].setdefault(call, []).append(timed(getattr(side, call), count))
+                seen[LOAD][name].append(sum(pool.map(one_of_many, [port] * CLIENTS, 1)) / SECONDS)
     found = {
-        name: {call: round(statistics.median(values)) for call, values in calls.items()}
-        for name, calls in seen.items()
+        row: {name: round(statistics.median(values)) for name, values in servers.items()}
+        for row, servers in seen.items()
     }
     RESULTS.write_text(json.dumps(found, indent=1) + "\n")
-    print(found)
+    for row, servers in found.items():
+        print(f"{row:30}", servers)
 
 
 if __name__ == "__main__":

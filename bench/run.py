@@ -35,7 +35,7 @@ from servers import Server  # noqa: E402
 ROUNDS = 15
 SCAN_DOCUMENTS = 100_000
 MEMORY = Path("/dev/shm")
-GATES = {"ping": 1.3, "find_one": 1.6, "insert_one": 2.5}
+GATES = {"ping": 1.15, "find_one": 1.3, "insert_5000": 4.0, "insert_in_memory": 1.6}
 
 
 def start_null() -> tuple[subprocess.Popen[bytes], int]:
@@ -152,11 +152,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--against", type=Path, metavar="PATH", help="another work tree, installed")
+    parser.add_argument("--save", action="store_true", help="keep that in bench/against.json")
     options = parser.parse_args()
     if options.against is not None:
         import against
 
-        against.compare(options.against.resolve(), ROOT, options.rounds or against.ROUNDS)
+        found = against.compare(options.against.resolve(), ROOT, options.rounds or against.ROUNDS)
+        if options.save:
+            ratios = {
+                name: {what: round(one.value, 2) for what, one in row.items()}
+                for name, row in found.items()
+            }
+            (ROOT / "bench/against.json").write_text(json.dumps(ratios, indent=1) + "\n")
         return
     rounds = options.rounds or ROUNDS
     results: dict[str, dict[str, float]] = {}

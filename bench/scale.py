@@ -316,9 +316,9 @@ def _growth(pictures: Path) -> str:
     parts = ["""
 ## Ten times as much in one process
 
-`chrt -f 5 .venv/bin/python bench/growth.py`, against `psdb up` on a loaded machine.
-Microseconds and bytes of memory are for each
-document, collection or connection; `find_one` and `insert_one` are single requests beside them."""]
+`.venv/bin/python bench/growth.py`, against `psdb up`. Microseconds and bytes of memory are for each
+document, collection or connection; `find_one` and `insert_one` are single requests beside them.
+Rows are measured one after the other, so the machine's own changes of speed are in them."""]
     found = json.loads((ROOT / "bench/growth.json").read_text())
     for name, rows in found.items():
         parts.append(_table([name, *next(iter(rows.values()))], [

@@ -25,7 +25,8 @@ Written by `docs/generate.py` from what the programs in `bench/` measured; each 
 program. Compare figures of one run only. [scale.md](scale.md) has sharded clusters under load,
 [reliability.md](reliability.md#what-each-number-means) how long a failover takes.
 
-Machine: {machine}, with nothing else to do unless it is said.
+Machine: {machine}, with nothing else to do unless it is said. It is a shared virtual one, whose
+speed changes by a factor of two within minutes.
 """
 REQUESTS: Final = """
 ## One request after another
@@ -34,12 +35,30 @@ REQUESTS: Final = """
 every message with a canned reply. That is the floor for a server in Python, driver and socket
 included.
 """
+PROCESSOR: Final = """
+## Processor time
+
+`.venv/bin/python bench/run.py --against TREE --save`: `psdb up` as a share of what commit c3f0074
+takes in the same run.
+"""
 PEERS: Final = """
 ## Beside a peer
 
-`python bench/peers.py NAME=PORT …` with PyMongo 4.10: microseconds a call, and the requests a
-second of sixteen client processes that find and insert. mongo-java-server 1.47 has no log and no
-sessions, which spares the driver work too: its single requests take about the null server's time.
+`python bench/peers.py NAME=PORT …` with PyMongo 4.10, the last that mongo-java-server 1.47 takes:
+microseconds a call. Reads are of 20,000 documents, of which 200 change between two rounds. The
+sixteen clients are processes that find and insert. The null server tells cluster times here
+(`--times`).
+
+mongo-java-server has no log, no sessions and no cluster time, which spares the driver work too.
+Sixteen clients take most of both cores, so even the null server, which has sessions and does
+nothing, does not outrun it there.
+"""
+BULK: Final = """
+## Bulk loads
+
+`.venv/bin/python bench/bulk.py c3f0074=TREE`: 30,000 documents of four fields. Microseconds a
+document that the client waits, and that all servers work; the last two rows are of a set of three
+and of two shards.
 """
 CORES: Final = """
 ## A second core
@@ -83,7 +102,9 @@ beside loops written by hand in Python and, over {documents:,} documents, beside
 FILTERS: Final = """
 ## Filters and projections
 
-`.venv/bin/python bench/filters.py`: microseconds for each decoded document of a scan.
+`.venv/bin/python bench/filters.py c3f0074=TREE`: microseconds a document for repeated scans of
+20,000 in `psdb up`, in turns with that commit. The first scan on a field decodes the documents
+([decision 0022](decisions/0022-scans-by-columns.md)).
 """
 COMING_BACK: Final = """
 ## A member that comes back
@@ -128,6 +149,16 @@ OPERATIONS: Final = {
     "insert_5000": "`insert_many` of 5,000 documents",
     "insert_in_memory": "`insert_one` on a memory file system",
 }
+PEER: Final = "mongo-java-server"
+OURS: Final = ("PSDB", "`--durability none`")
+HEADLINE_ROWS: Final = (
+    "`find_one` by `_id`", "`insert_one`", "`insert_many` of 1,000", "find 20 by an index",
+    "count by two fields", "`$match` and `$group`", "16 clients, requests a second",
+)
+BESIDE: Final = (
+    "As multiples of mongo-java-server, which keeps nothing on disk; less is better, but in the "
+    "last row:\n"
+)
 
 
 def read(name: str) -> Any:
@@ -140,7 +171,8 @@ def page() -> str:
     results = read("results")
     return "".join((
         HEAD.format(machine=results["machine"]),
-        _requests(results), _peers(read("peers")), _writers(read("replica_set")),
+        _requests(results), _processor(read("against")), _peers(read("peers")),
+        _bulk(read("bulk")), _writers(read("replica_set")),
         _cores(read("cores")), _footprint(read("footprint")),
         _transactions(read("transactions")), _storage(read("storage")),
         _pipelines(read("pipelines")), _filters(read("filters")), _coming_back(read("come_back")),
@@ -172,10 +204,30 @@ def _requests(results: Figures) -> str:
     )
 
 
+def _processor(results: Figures) -> str:
+    rows = [
+        [f"`{name}`", f"{row['worked']:.2f}", f"{row['waited']:.2f}"]
+        for name, row in results.items()
+    ]
+    return PROCESSOR + table("operation | the server works | the client waits", rows)
+
+
 def _peers(results: Figures) -> str:
-    calls = ("ping", "find_one", "insert_one", "update_one", "insert_many", "load")
-    rows = [[name, *(f"{row[call]:,}" for call in calls)] for name, row in results.items()]
-    return PEERS + table(f"server | {' | '.join(calls[:-1])} of 1,000 | 16 clients", rows)
+    names = list(next(iter(results.values())))
+    rows = [
+        [title, *(f"{row[name]:,}" if name in row else "" for name in names)]
+        for title, row in results.items()
+    ]
+    return PEERS + table(" | ".join(("operation", *names)), rows)
+
+
+def _bulk(results: Figures) -> str:
+    rows = []
+    for name, row in results.items():
+        (waited, worked), (waited_then, worked_then) = row.values()
+        figures = waited, waited_then, worked, worked_then, worked_then / worked
+        rows.append([name, *(f"{figure:.1f}" for figure in figures)])
+    return BULK + table("load | waited | c3f0074 | worked | c3f0074 | times less work", rows)
 
 
 def _cores(results: Figures) -> str:
@@ -250,12 +302,11 @@ def _pipelines(results: Figures) -> str:
 
 
 def _filters(results: Figures) -> str:
-    rows = [
-        [f"{name}{kind}", f"{figure:.2f}"]
-        for part, kind in (("filters", ""), ("projections", " (projection)"))
-        for name, figure in results[part].items()
-    ]
-    return FILTERS + table("filter | µs", rows)
+    rows = []
+    for name, row in results.items():
+        now, then = row.values()
+        rows.append([name, f"{now:.2f}", f"{then:.2f}", f"{now / then:.2f}"])
+    return FILTERS + table("filter | PSDB | c3f0074 | ratio", rows)
 
 
 def _coming_back(results: Figures) -> str:
@@ -339,7 +390,16 @@ def headline() -> str:
         f"{ran} pass."
     )
     wrapped = [textwrap.fill(line, 118, subsequent_indent="  ") for line in (speed, suite)]
-    return "\n".join([*wrapped, ""])
+    return "\n".join([*wrapped, "", BESIDE]) + _beside(read("peers"))
+
+
+def _beside(results: Figures) -> str:
+    """Return PSDB's figures as multiples of the peer's."""
+    rows = [
+        [title, *(f"{results[title][name] / results[title][PEER]:.2f}" for name in OURS)]
+        for title in HEADLINE_ROWS
+    ]
+    return table(" | ".join(("operation", *OURS)), rows)
 
 
 def _suite() -> tuple[str, str]:
