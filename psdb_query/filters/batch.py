@@ -166,7 +166,8 @@ def _within(path: str, inner: Sieve, otherwise: Narrow) -> Narrow:
         elements = columns[path].elements
         if not elements.kinds <= {dict}:
             return otherwise(columns, places)
-        elements.inner |= columns_of(elements.values, inner.paths.difference(elements.inner))
+        if not elements.inner.keys() >= inner.paths:  # others go: nobody counts their memory
+            elements.inner = columns_of(elements.values, inner.paths)
         found = inner.narrow(elements.inner, elements.indexes_of(places))
         return list(dict.fromkeys([elements.owners[at] for at in found]))
 

@@ -26,7 +26,7 @@ class Column:
         values: An array at the path's end is one of them, and so is `MISSING`.
         owners: Their places, ascending. A range where each document has one value.
         kinds: The types that the values may have.
-        inner: Where the values are objects: the columns that somebody has made of them.
+        inner: Where the values are objects: the columns that were last made of them.
 
     """
 

@@ -108,7 +108,7 @@ class Execution:
         """Give rows found before; a record that has changed since is looked at again."""
         rows, self._buffer = self._buffer[:count], self._buffer[count:]
         state = self._query.state
-        if type(state) is Collection and type(rows[0]) is Record:
+        if type(state) is Collection and rows and type(rows[0]) is Record:
             if [state.records.get(row.rid) for row in rows] == rows:
                 return rows
         return [row for row in map(self._latest, rows) if row is not None]

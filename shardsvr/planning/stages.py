@@ -129,7 +129,7 @@ class CollectionScan(Stage):
         return records
 
     def _goes_by_blocks(self) -> bool:
-        """Tell whether it reads the latest state of a large collection, from its beginning."""
+        """Tell whether it reads the latest state of a large collection, forward."""
         c = self._collection
         return (
             type(c) is Collection and c.count >= _BLOCKS_FROM and not c.is_capped

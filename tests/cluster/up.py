@@ -149,7 +149,7 @@ class Cluster:
                 continue  # it ended meanwhile
             fields = status.rpartition(")")[2].split()
             parents[int(entry.name)] = int(fields[1])
-            if fields[0] != "Z" and "--supervised" in words:
+            if fields[0] != "Z" and "--supervised" in words and "--port" in words[:-1]:
                 ports[int(entry.name)] = words[words.index("--port") + 1]
         return {
             f"127.0.0.1:{port}": pid for pid, port in ports.items()
