@@ -153,10 +153,9 @@ def decode_many(raws: list[bytes], joined: bytes, depth_max: int) -> list[Docume
     Such a one is malformed, too deep, not given back exactly, or has a name that begins with `$`.
     """
     docs = _decode_joined(raws, joined, depth_max)
-    if docs and _DOLLAR_NAME.search(joined):
-        if any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))):
-            return None
-    return docs
+    if docs is None or b"$" not in joined:
+        return docs
+    return None if any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))) else docs
 
 
 def _decode_joined(raws: list[bytes], joined: bytes, depth_max: int) -> list[Document] | None:

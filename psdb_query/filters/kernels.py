@@ -45,7 +45,7 @@ def _compare(node: tree.Compare, ctx: CompileContext) -> Kernel | None:
             map(relation, map(key, column.values), repeat(key(operand)))
             if column.kinds == {kind} else None
         )
-    if not _is_self_equal(operand, ctx):
+    if not _is_comparable(operand, ctx):
         return None
     if node.op == "$eq":
         return partial(_equal, operand)
@@ -62,14 +62,14 @@ def _equal(operand: Any, column: Column) -> Iterable[bool] | None:
     return map(eq, column.values, repeat(operand)) if operand in column.values else ()
 
 
-def _is_self_equal(operand: Any, ctx: CompileContext) -> bool:
+def _is_comparable(operand: Any, ctx: CompileContext) -> bool:
     if type(operand) is str:
         return ctx.collation is None
     return type(operand) in PLAIN_NUMBERS and not is_nan(operand)
 
 
 def _among(node: tree.In, ctx: CompileContext) -> Kernel | None:
-    if node.regexes or not all(_is_self_equal(value, ctx) for value in node.values):
+    if node.regexes or not all(_is_comparable(value, ctx) for value in node.values):
         return None
     has = frozenset(node.values).__contains__
     return lambda column: map(has, column.values) if column.kinds <= _COMPARABLE else None
