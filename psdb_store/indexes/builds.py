@@ -44,8 +44,7 @@ async def build(
     for records in c.batches(slice_documents):
         for start in range(0, len(records), step):
             some = records[start : start + step]
-            for record in some:
-                runs.extend(_entries_of(index, c, record.rid))
+            runs.extend(_latest_entries(index, c, some))
             done += len(some)
             if progress is not None:
                 progress(done, max(done, c.count))
@@ -82,12 +81,18 @@ def _aborted(index: Index, reason: str) -> MongoError:
     )
 
 
-def _entries_of(index: Index, c: Collection, rid: int) -> list[bytes]:
-    record = c.records.get(rid)
-    if record is None:
-        return []
+def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
+    """Compute the entries of records as they are now."""
+    latest = list(filter(None, [c.get(record.rid) for record in records]))
+    docs, rids = [record.peek() for record in latest], [record.rid for record in latest]
+    return index.simple_entries(docs, rids) or [
+        entry for doc, rid in zip(docs, rids, strict=True) for entry in _entries_of(index, doc, rid)
+    ]
+
+
+def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
     try:
-        keys, paths = _new_keys(index, record.peek())
+        keys, paths = _new_keys(index, doc)
     except MongoError:
         assert index.skipped is not None
         index.skipped[rid] = None
@@ -175,12 +180,10 @@ def index_entries(c: Collection, index: Index) -> list[bytes]:
 
 def record_entries(index: Index, records: list[Record]) -> list[bytes]:
     """Compute the entries of some records, and note where they have arrays."""
-    entries: list[bytes] = []
-    for record in records:
-        keys, paths = index.keys_and_paths(record.peek())
+    rids = [record.rid for record in records]
+    entries, arrays = index.entries_of([record.peek() for record in records], rids)
+    for paths in arrays:
         index.note_paths(paths)
-        tail = record.rid.to_bytes(8, "big")
-        entries += [one + tail for one in keys]
     return entries
 
 

@@ -40,20 +40,30 @@ class Entries:
 
     def __init__(self, ordered: list[bytes]) -> None:
         """Begin with entries that ascend; neighbours may be the same."""
-        self._leaves: list[bytes | list[bytes]] = []
+        self._leaves: list[bytes | list[bytes]] = [_packed([])]
         self._fences: list[bytes] = []
-        self._sizes = bytearray()
+        self._sizes = bytearray(1)
         self._opened: deque[list[bytes]] = deque()
-        self.size_bytes = 0
+        self.count = self.size_bytes = 0
+        if ordered:
+            self._replace(0, ordered)
+
+    def _replace(self, number: int, ordered: list[bytes]) -> None:
+        """Put leaves of one or more entries, as `__init__` takes them, in the place of a leaf."""
+        leaves, fences, sizes = [], [], bytearray()
         # One pass: sorted entries lie all over the memory, and each look at one is a cache miss.
         distinct = map(itemgetter(0), groupby(ordered))
-        while (leaf := list(islice(distinct, LEAF_ENTRIES))) or not self._leaves:
-            if self._leaves:  # a copy: a few survivors would keep the memory of all entries
-                self._fences.append(b"%b" % leaf[0])
-            self._leaves.append(_packed(leaf))
-            self._sizes.append(len(leaf))
+        while leaf := list(islice(distinct, LEAF_ENTRIES)):
+            fences.append(b"%b" % leaf[0])  # a copy: a few survivors would keep the memory of all
+            leaves.append(_packed(leaf))
+            sizes.append(len(leaf))
             self.size_bytes += sum(map(len, leaf))
-        self.count = sum(self._sizes)
+        old = self._read(number)
+        self.count += sum(sizes) - len(old)
+        self.size_bytes -= sum(map(len, old))
+        old.clear()  # `_opened` may still have it
+        self._leaves[number : number + 1], self._sizes[number : number + 1] = leaves, sizes
+        self._fences[number:number] = fences[1:]
 
     def _read(self, number: int) -> list[bytes]:
         leaf = self._leaves[number]
@@ -114,6 +124,19 @@ class Entries:
                 fences.insert(number, leaf[0])
                 sizes[number : number + 1] = LEAF_ENTRIES, LEAF_ENTRIES
 
+    def merge(self, ordered: list[bytes]) -> None:
+        """Add entries that ascend, as `update` does; many that share a leaf go in at once."""
+        fences, at = self._fences, 0
+        while at < len(ordered):
+            number = bisect_right(fences, ordered[at])
+            end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
+            if end - at > LEAF_ENTRIES:
+                self._replace(number, sorted(self._read(number) + ordered[at:end]))
+            else:
+                end = at + LEAF_ENTRIES
+                self.update(ordered[at:end])
+            at = end
+
     def discard(self, entry: bytes) -> None:
         """Take one out, if it is there."""
         number = bisect_right(self._fences, entry)
@@ -140,10 +163,7 @@ class Entries:
 
 
 class Runs:
-    """Entries that are gathered in any order and given back in theirs, with no long step.
-
-    Entries that ascend find their leaf open.
-    """
+    """Entries that are gathered in any order and given back in theirs, with no long step."""
 
     def __init__(self) -> None:
         self._runs: list[deque[bytes]] = []
@@ -153,17 +173,30 @@ class Runs:
         """Gather some more."""
         self._latest += entries
         if len(self._latest) >= RUN_ENTRIES:
-            run, self._latest = sorted(self._latest), []
-            self._runs.append(deque(
-                _encode(run[at : at + LEAF_ENTRIES]) for at in range(0, len(run), LEAF_ENTRIES)
-            ))
+            self._end_run()
+
+    def _end_run(self) -> None:
+        run, self._latest = sorted(self._latest), []
+        self._runs.append(deque(map(_encode, _pieces(run, LEAF_ENTRIES))))
 
     def drain(self, size: int) -> Iterator[list[bytes]]:
-        """Yield them so many at a time, letting go of what was yielded."""
-        merged = merge(sorted(self._latest), *map(_drained, self._runs))
-        while entries := list(islice(merged, size)):
-            yield entries
+        """Yield them, at most so many at a time, letting go of what was yielded."""
+        self._end_run()
+        # Python merges the leaves by their first entries, and C the entries of neighbouring leaves.
+        leaves = merge(*map(_drained, self._runs))
+        pool: list[bytes] = []
+        while some := list(islice(leaves, len(self._runs) + size // LEAF_ENTRIES)):
+            pool += chain.from_iterable(some)
+            pool.sort()
+            end = bisect_left(pool, some[-1][0])  # no later leaf has anything below it
+            yield from _pieces(pool[:end], size)
+            del pool[:end]
+        yield from _pieces(pool, size)
 
 
-def _drained(run: deque[bytes]) -> Iterator[bytes]:
-    return chain.from_iterable(_decode(run.popleft()) for _ in range(len(run)))
+def _pieces(entries: list[bytes], size: int) -> Iterator[list[bytes]]:
+    return (entries[at : at + size] for at in range(0, len(entries), size))
+
+
+def _drained(run: deque[bytes]) -> Iterator[list[bytes]]:
+    return (_decode(run.popleft()) for _ in range(len(run)))

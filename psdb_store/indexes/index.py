@@ -156,6 +156,18 @@ class Index:
             return [], None
         return self._make_keys(doc)
 
+    def entries_of(
+        self, docs: list[Document], rids: list[int]
+    ) -> tuple[list[bytes], list[MultikeyPaths]]:
+        """Compute the entries of documents, and where they have arrays; raises as `keys_of`."""
+        entries = self.simple_entries(docs, rids)
+        if entries is not None:
+            return entries, []
+        made = list(map(self.key_maker, docs))
+        return [
+            key + _pack_rid(rid) for rid, (keys, _) in zip(rids, made, strict=True) for key in keys
+        ], [arrays for _, arrays in made if arrays is not None]
+
     def simple_entries(self, docs: list[Document], rids: list[int]) -> list[bytes] | None:
         """Return one entry a document, by batch; None unless each key is one field's value."""
         (name, direction), *others = self.key_pattern.items()
@@ -219,6 +231,15 @@ class Index:
         # Entries end in eight bytes below 80…, so `end` itself, a bare prefix, is never an entry.
         found = islice(tree.irange(start, end), limit)
         return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
+
+    def rids_between(self, low: bytes, high: bytes, limit: int) -> tuple[list[int], bytes]:
+        """Return the numbers in the first entries of those that `count` counts, and what follows.
+
+        That is the `low` of the next call.
+        """
+        found = list(islice(self._ordered().irange(low, high, (True, False)), limit))
+        tails = b"".join([entry[-_RID_BYTES:] for entry in found])
+        return list(struct.unpack(f">{len(found)}Q", tails)), found[-1] + b"\0" if found else high
 
     def count(self, low: bytes, high: bytes) -> int:
         """Count the entries at or above `low` and below `high`, both prefixes of keys."""
@@ -288,8 +309,8 @@ class Index:
         self._ordered().update([key + tail for key in keys])
 
     def add_all(self, entries: list[bytes]) -> None:
-        """Add entries (key and rid joined); in their order neighbours find their leaf open."""
-        self._ordered().update(sorted(entries))
+        """Add entries (key and rid joined, in any order)."""
+        self._ordered().merge(sorted(entries))
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Take a record out from under keys; what is not there is no error."""

@@ -64,7 +64,7 @@ def plan_change(
 def enter_all(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
     """Enter new documents; False, with nothing done, when an index refuses one."""
     try:
-        planned = [(index, *_entries(index, rids, docs)) for index in indexes]
+        planned = [(index, *index.entries_of(docs, rids)) for index in indexes]
     except MongoError:
         return False
     for index, entries, _ in planned:
@@ -77,17 +77,3 @@ def enter_all(indexes: list[Index], rids: list[int], docs: list[Document]) -> bo
             index.note_paths(paths)
         index.add_all(entries)
     return True
-
-
-def _entries(
-    index: Index, rids: list[int], docs: list[Document]
-) -> tuple[list[bytes], list[MultikeyPaths]]:
-    """Compute the entries of documents, and where they have arrays."""
-    entries = index.simple_entries(docs, rids)
-    if entries is not None:
-        return entries, []
-    made = list(map(index.key_maker, docs))
-    return [
-        key + rid.to_bytes(8, "big")
-        for rid, (keys, _) in zip(rids, made, strict=True) for key in keys
-    ], [paths for _, paths in made if paths is not None]

@@ -32,7 +32,11 @@ def test_they_are_a_sorted_set(small, seed):
     ours, model = Entries(first), SortedSet(first)
     for step in range(800):
         one, low, high = draw(), draw(), draw()
-        if rng.random() < (0.8 if step // 200 % 2 else 0.1):
+        if step % 40 == 39:
+            many = sorted(low + draw() for _ in range(rng.randrange(20)))
+            ours.merge(many)
+            model.update(many)
+        elif rng.random() < (0.8 if step // 200 % 2 else 0.1):
             ours.update([one])
             model.add(one)
         else:
@@ -44,6 +48,18 @@ def test_they_are_a_sorted_set(small, seed):
         assert ours.between(low, high) == sum(low <= entry < high for entry in model)
         assert (list(ours), low in ours) == (list(model), low in model)
         assert (ours.count, ours.size_bytes) == (len(model), sum(map(len, model)))
+
+
+@pytest.mark.parametrize("count", [0, 1, 7, 300])
+@pytest.mark.parametrize("order", [list, sorted, lambda some: sorted(some, reverse=True)])
+def test_runs_give_all_back_in_order(small, count, order):
+    rng, runs = random.Random(count), entries.Runs()
+    given = order(rng.randbytes(1) for _ in range(count))
+    for at in range(0, count, 3):
+        runs.extend(given[at : at + 3])
+    pieces = list(runs.drain(5))
+    assert [entry for piece in pieces for entry in piece] == sorted(given)
+    assert all(0 < len(piece) <= 5 for piece in pieces)
 
 
 def test_an_entry_takes_little_more_than_its_bytes(monkeypatch):
