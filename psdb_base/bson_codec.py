@@ -10,9 +10,9 @@ A repeated field name keeps its first place and its last value in the decoded `d
 from __future__ import annotations
 
 import re
+import struct
 import sys
 from collections.abc import Iterator, Mapping
-from itertools import repeat
 from typing import Any, Final
 
 import bson
@@ -57,6 +57,7 @@ _CANNOT: Final = (
     SystemError,  # of binaries of subtype 255, by older PyMongos
 )
 """How the C codec refuses a document: `exact_codec` takes it, or words the error."""
+_size_at: Final = struct.Struct("<I").unpack_from
 _PLACES: Final = [b"\x03%d\0" % place for place in range(1024)]
 _DOLLAR_NAME: Final = re.compile(rb"\$(?<=[\x01-\x13\x7f\xff]\$)")
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
@@ -141,29 +142,41 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
 
 def decode_all(raws: list[bytes]) -> list[Document]:
     """Decode documents as `decode` does, where it can by one call of the C codec."""
+    return decode_at_once(raws) or list(map(decode, raws))
+
+
+def decode_at_once(raws: list[bytes]) -> list[Document] | None:
+    """Decode several documents by the C codec alone; None unless that gives their bytes back."""
     joined = b"".join(raws) if len(raws) > 1 else b""
     if not joined or b"$ref\0" in joined:
-        return list(map(decode, raws))
-    return _decode_joined(raws, joined, NESTING_MESSAGE_MAX) or list(map(decode, raws))
+        return None
+    return _decode_joined(raws, joined, NESTING_MESSAGE_MAX)
 
 
-def decode_many(raws: list[bytes], joined: bytes, depth_max: int) -> list[Document] | None:
+def decode_many(
+    raws: list[bytes], joined: bytes, depth_max: int, decoded: list[Document] | None = None
+) -> list[Document] | None:
     """Decode unchecked documents by the C codec alone; None when one is not for it.
 
     Such a one is malformed, too deep, not given back exactly, or has a name that begins with `$`.
+    `decoded` is what `decode_at_once` has made of them, if it has.
     """
-    docs = _decode_joined(raws, joined, depth_max)
+    docs = _decode_joined(raws, joined, depth_max, decoded)
     if docs is None or b"$" not in joined:
         return docs
     return None if any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))) else docs
 
 
-def _decode_joined(raws: list[bytes], joined: bytes, depth_max: int) -> list[Document] | None:
+def _decode_joined(
+    raws: list[bytes], joined: bytes, depth_max: int, decoded: list[Document] | None = None
+) -> list[Document] | None:
     try:
         if max(map(len, raws), default=0) > NESTED_LEVEL_BYTES_MIN * depth_max:
             for raw in raws:
                 if len(raw) > NESTED_LEVEL_BYTES_MIN * depth_max:
                     check_depth(raw, depth_max)
+        if decoded is not None:
+            return decoded
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
         again = _c_encode({"": docs}, False, OPTIONS, False)
     except (MongoError, InvalidBSON, *_CANNOT):
@@ -174,9 +187,15 @@ def _decode_joined(raws: list[bytes], joined: bytes, depth_max: int) -> list[Doc
 def encode_plain(docs: list[Document]) -> list[bytes]:
     """Encode documents that were stored as plain ones (see `is_plain`)."""
     try:
-        return list(map(_c_encode, docs, repeat(False), repeat(OPTIONS), repeat(False)))
+        array: bytes = _c_encode({"": docs}, False, OPTIONS, False)
     except _CANNOT:  # by another PyMongo
         return list(map(encode, docs))
+    raws, end = [], len(b"size\x04\0size")
+    for _ in docs:
+        start = array.index(0, end) + 1  # behind its place's name
+        end = start + _size_at(array, start)[0]
+        raws.append(array[start:end])
+    return raws
 
 
 def array_of(raws: list[bytes]) -> bytes:
@@ -191,11 +210,10 @@ def array_of(raws: list[bytes]) -> bytes:
 
 def split(raws: bytes) -> Iterator[bytes]:
     """Yield valid documents that were written one after the other."""
-    at = 0
-    while at < len(raws):
-        size = int.from_bytes(raws[at : at + 4], "little")
-        yield raws[at : at + size]
-        at += size
+    end, size = 0, len(raws)
+    while end < size:
+        start, end = end, end + _size_at(raws, end)[0]
+        yield raws[start:end]
 
 
 def fields(raw: bytes) -> Iterator[tuple[str, int, bytes]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from psdb_base.marks import Marks
 from psdb_raft.values import START, Position
 
 _MARK_BYTES = 64 * 1024
@@ -31,7 +32,8 @@ class LogTable:
         self.last_index = before.index
         self._firsts: list[int] = []
         self._terms: list[int] = []
-        self._marks: list[tuple[int, int]] = [(before.index, 0)]
+        self._marks = Marks()
+        self._marks.add(before.index, 0)
         self._bytes = 0
 
     @property
@@ -67,8 +69,8 @@ class LogTable:
                 self._terms.append(term)
         self.last_index = last
         self._bytes += size_bytes
-        if self._bytes - self._marks[-1][1] >= _MARK_BYTES:
-            self._marks.append((last, self._bytes))
+        if self._bytes - self._marks.offsets[-1] >= _MARK_BYTES:
+            self._marks.add(last, self._bytes)
 
     def truncate_to(self, index: int) -> None:
         """Remove the entries above `index`."""
@@ -78,8 +80,7 @@ class LogTable:
         while self._firsts and self._firsts[-1] > index:
             self._firsts.pop()
             self._terms.pop()
-        while self._marks[-1][0] > index:
-            self._marks.pop()
+        self._marks.drop_above(index)
 
     def compact_to(self, index: int) -> None:
         """Forget the entries up to `index`."""
@@ -95,7 +96,7 @@ class LogTable:
                 del self._firsts[0], self._terms[0]
         else:
             self._firsts, self._terms = [], []
-        self._marks = [(index, gone)] + [mark for mark in self._marks if mark[0] > index]
+        self._marks.begin_with(index, gone)
         self.before = Position(index, term)
 
     def runs(self, first: int, last: int) -> tuple[tuple[int, int], ...]:
@@ -170,10 +171,11 @@ class LogTable:
         """Sum the bytes up to an entry, between two marks by proportion."""
         if index >= self.last_index:
             return self._bytes
-        at = max(0, bisect_right(self._marks, (index, 1 << 62)) - 1)
-        low_index, low = self._marks[at]
+        indexes, offsets = self._marks.indexes, self._marks.offsets
+        at = max(1, self._marks.count_to(index))
+        low_index, low = indexes[at - 1], offsets[at - 1]
         high_index, high = (
-            self._marks[at + 1] if at + 1 < len(self._marks) else (self.last_index, self._bytes)
+            (indexes[at], offsets[at]) if at < len(indexes) else (self.last_index, self._bytes)
         )
         if high_index == low_index:
             return low

@@ -196,7 +196,7 @@ class WriteUnit:
         assert c.records.get(rid) is record, "a deletion of a version that is not the latest"
         if c.claims is not None:
             c.claims.check_record(rid, self._by)
-        doc = record.document()
+        doc = record.peek()
         for index in c.secondary:
             index.discard(keys_or_none(index, doc), rid)
         c.take_out(record, c.key_of(doc, rid), self._at)

@@ -21,6 +21,7 @@ import asyncio
 import posixpath
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from bson.timestamp import Timestamp
@@ -39,7 +40,12 @@ from psdb_store.files.data_file import (
     verify,
 )
 from psdb_store.files.durable import replace_file
-from psdb_store.files.file_writer import FileWriter, file_fields, remove_file_and_folders
+from psdb_store.files.file_writer import (
+    PIECE_BYTES,
+    FileWriter,
+    file_fields,
+    remove_file_and_folders,
+)
 from psdb_store.files.folder_names import folder_name
 from psdb_store.files.manifest import NAME, document_fragment, manifest_line
 from psdb_store.files.session_file import SessionFile
@@ -253,19 +259,10 @@ class Checkpointer:
         if data is None:
             data = writer.data
             await writer.add(header_line(frozen.ns, frozen.uuid), 0)
-        countdown = self._options.slice_documents
-        # What the old offsets of these lead to was superseded, so it is in memory.
-        note = data.home.offsets.put
-        for rid, unsaved in frozen.unsaved.items():
-            line = _line(rid, unsaved, frozen.saved_rid)
-            if line:
-                if unsaved is not None:
-                    note(rid, writer.position)
-                await writer.add(line, 1)
-            countdown -= 1
-            if not countdown:
-                countdown = self._options.slice_documents
-                await asyncio.sleep(0)
+        rows = iter(frozen.unsaved.items())
+        while some := list(islice(rows, self._options.slice_documents)):
+            await _append_slice(writer, some, frozen.saved_rid)
+            await asyncio.sleep(0)
         await writer.finish()
         if frozen.c.data is None and frozen.c.dropped:
             data.home.drop()
@@ -341,6 +338,27 @@ def _abandoned() -> MongoError:
     )
 
 
+async def _append_slice(
+    writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
+) -> None:
+    """Add the lines of some unsaved records; small inserts, which have their JSON, at once."""
+    # What the old offsets of these lead to was superseded, so it is in memory.
+    offsets = writer.data.home.offsets
+    texts = [text for _, text in rows if type(text) is bytes]
+    if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
+        rids = [rid for rid, _ in rows]
+        lines = list(map(record_line, rids, texts))
+        offsets.put_all(rids, list(accumulate(map(len, lines[:-1]), initial=writer.position)))
+        await writer.add(b"".join(lines), len(lines))
+        return
+    for rid, unsaved in rows:
+        line = _line(rid, unsaved, saved_rid)
+        if line:
+            if unsaved is not None:
+                offsets.put(rid, writer.position)
+            await writer.add(line, 1)
+
+
 def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
     """Make the line for one unsaved record; b"" when it came and went since the last checkpoint."""
     if unsaved is None:
@@ -348,7 +366,7 @@ def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
     if type(unsaved) is bytes:
         return record_line(rid, unsaved)
     assert type(unsaved) is Record
-    return record_line(rid, document_line(unsaved.raw, unsaved.document()))
+    return record_line(rid, document_line(unsaved.raw, unsaved.peek()))
 
 
 def _give_back(cut: _Cut, engine: Engine) -> None:

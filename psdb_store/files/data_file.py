@@ -104,10 +104,11 @@ async def blocks(disk: Disk, path: str, size: int, block_bytes: int) -> AsyncIte
             if not piece:
                 break
             offset += len(piece)
-            whole, newline, tail = (rest + piece).rpartition(b"\n")
-            rest = tail
-            if newline:
-                yield whole + newline
+            end = piece.rfind(b"\n") + 1
+            if end:
+                yield b"".join((rest, memoryview(piece)[:end]))
+                rest = b""
+            rest += piece[end:]
         if rest:
             yield rest
     finally:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from psdb_store.engine import Engine
     from psdb_world.ports import Disk
 
-_PIECE_BYTES: Final = 1024 * 1024
+PIECE_BYTES: Final = 1024 * 1024
 _ASIDE: Final = (f"{MANIFEST_NAME}.tmp", f"{MEMBER_NAME}.tmp")
 
 
@@ -56,7 +56,7 @@ class FileWriter:
         self._pieces.append(line)
         self._bytes += len(line)
         self._lines += lines
-        if self._bytes >= _PIECE_BYTES:
+        if self._bytes >= PIECE_BYTES:
             await self._write()
 
     async def _write(self) -> None:

@@ -1,7 +1,7 @@
 """Loading a data file: from its lines to records, `_id` table and index entries, in one pass.
 
-A small collection's records are resident at once. Those of a large one are cold: of them only the
-`_id` and what indexes need is read; the engine warms them up when it serves already.
+A small collection's records are resident at once. Those of a large one are cold, and `unmade`: of
+them only the `_id` and what indexes need is read; the engine warms them up when it serves already.
 
 A line that a later one replaces counts until that one is met; what
 it put into indexes is taken out at the end. A record that is gone may come again under its number:
@@ -11,11 +11,11 @@ a checkpoint saved it, a step-down undid it, and it was committed after all.
 from __future__ import annotations
 
 import asyncio
-from array import array
+from collections.abc import MutableMapping
 from contextlib import nullcontext
 from functools import partial
 from io import BytesIO
-from itertools import accumulate
+from itertools import accumulate, compress
 from operator import lt
 from typing import Any, Final
 
@@ -40,9 +40,10 @@ from psdb_store.indexes.index import IdIndex
 from psdb_store.indexes.kinds import make_index
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalogue import Catalogue, attach_index, make_collection
-from psdb_store.records.cold import Cold, Home
+from psdb_store.records.cold import Cold, Home, packed
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import NOT_PLAIN, Record, cold_records
+from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.unmade import Unmade
 from psdb_world import collector
 from psdb_world.ports import Disk, World
 
@@ -151,7 +152,7 @@ async def load_collection(
             hashed = disk.submit(THREAD, partial(c.data.digest.update, block))  # on another core
             with building():
                 loader.take(path, block)
-            progress.reach(c.ns, len(loader.records))
+            progress.reach(c.ns, min(len(loader.rids), fields["count"]))
             await hashed
         _check_digest(path, c.data, entry)
     except Exception:
@@ -189,21 +190,20 @@ class _Loader:
     """The state of one load.
 
     Attributes:
-        records: Live records so far, in the order of their first lines.
+        rids: The number in each line so far.
 
     """
 
     def __init__(self, c: Collection, home: Home, at: int, *, lazy: bool) -> None:
-        self.records: dict[int, Record] = {}
+        self.rids: list[int] = []
+        self._id_keys: list[bytes] = []  # of each line, empty for a deletion
+        self._ascends = True  # no line has replaced or deleted another: `c.ids` is up to date
         self._c = c
         self._home = home
         self._at = at
         self._lazy = lazy
         self._offset = 0
         self._resident: dict[int, Record] = {}
-        self._rids = array("q")
-        self._id_keys: list[bytes] = []
-        self._ascends = True
         self._indexes = [one for one in c.indexes.values() if not isinstance(one, IdIndex)]
         self._entries: list[list[bytes]] = [[] for _ in self._indexes]
         self._fresh: dict[int, Document] = {}
@@ -215,11 +215,11 @@ class _Loader:
 
     def take(self, path: str, block: bytes) -> None:
         """Take in a block of whole lines."""
-        if not self._offset:
-            header, _, block = block.partition(b"\n")
-            check_header(path, header)
-            self._offset = len(header) + 1
         pieces = BytesIO(block)
+        if not self._offset:
+            header = pieces.readline()
+            check_header(path, header)
+            self._offset = len(header)
         while lines := pieces.readlines(_BITE_BYTES):
             self._take_lines(lines)
 
@@ -239,7 +239,8 @@ class _Loader:
             return False
         parsed: list[Any] = self._parse(block) if self._indexes else parse_ids(block)
         rids = [line.rid for line in parsed]
-        if not all(rids) or (self._indexes and not self._are_new(rids)):
+        ascends = self._go_on(rids)
+        if not ascends and (not all(rids) or (self._indexes and not self._are_new(rids))):
             return False
         if self._indexes:
             docs = [line.o for line in parsed]
@@ -247,25 +248,27 @@ class _Loader:
             self._fresh.update(zip(rids, map(read_plain, docs) if has_forms else docs, strict=True))
         else:
             ids = [line.o.id for line in parsed]
-        self._note(rids, id_keys(ids, self._c.collation, has_forms=has_forms))
-        self.records.update(zip(rids, cold_records(rids, self._at, self._home), strict=True))
+        self._note(rids, id_keys(ids, self._c.collation, has_forms=has_forms), ascends=ascends)
         self._home.offsets.put_all(rids, offsets)
         return True
 
-    def _note(self, rids: list[int], keys: list[bytes]) -> None:
+    def _go_on(self, rids: list[int]) -> bool:
+        """Tell whether these numbers ascend, and all before them have."""
+        return self._ascends and all(map(lt, [*(self.rids[-1:] or [0]), *rids], rids))
+
+    def _note(self, rids: list[int], keys: list[bytes], *, ascends: bool) -> None:
         """Keep numbers and keys of lines; they go into their table while they are in the cache."""
-        before = self._rids[-1] if self._rids else 0
-        self._ascends = self._ascends and all(map(lt, [before, *rids], rids))
-        if self._ascends:
+        self._ascends = ascends
+        if ascends:
             self._c.ids.update(zip(keys, rids, strict=True))
-        self._rids.fromlist(rids)
+        elif self._resident:
+            for rid in rids:
+                self._resident.pop(rid, None)
+        self.rids += rids
         self._id_keys += keys
 
     def _are_new(self, rids: list[int]) -> bool:
-        return (
-            len(set(rids)) == len(rids)
-            and self.records.keys().isdisjoint(rids) and self._again.keys().isdisjoint(rids)
-        )
+        return len(set(rids)) == len(rids) and not any(map(self._home.offsets.has, rids))
 
     def _one(self, line: bytes, parsed: Line, offset: int) -> None:
         """Take in one line."""
@@ -273,22 +276,21 @@ class _Loader:
         if not rid:
             self._gone(parsed.gone)
             return
-        forms = line.count(b'{"$')
+        forms, record = line.count(b'{"$'), None
         if self._lazy and not (forms and EXACT in value):
             doc = read_plain(value, forms)
-            (record,) = cold_records((rid,), self._at, self._home)
         else:
             raw, doc, plain = read_document(value, forms)
             record = Record(rid, raw, self._at, doc=None if plain else NOT_PLAIN, home=self._home)
+        self._note([rid], [self._c.key_of(doc, rid)], ascends=self._go_on([rid]))
+        if record is not None:
             self._resident[rid] = record
-        self._note([rid], [self._c.key_of(doc, rid)])
         if self._indexes:
-            if rid in self.records or rid in self._again:  # gone, and there again
+            if self._home.offsets.has(rid):
                 self._enter()
                 self._enter_again(rid, doc)
             else:
                 self._fresh[rid] = doc
-        self.records[rid] = record
         self._home.offsets.put(rid, offset)
 
     def _enter(self) -> None:
@@ -328,29 +330,36 @@ class _Loader:
 
     def _gone(self, rid: int) -> None:
         self._enter()
-        if self.records.pop(rid, None) is not None:
-            self._unfit.pop(rid, None)
-            if self._indexes:
-                self._again[rid] = [[] for _ in self._indexes]
+        self._note([rid], [b""], ascends=False)
+        self._unfit.pop(rid, None)
+        if self._indexes and self._home.offsets.has(rid):
+            self._again[rid] = [[] for _ in self._indexes]
 
     def finish(self, data_size_bytes: int) -> None:
         """Give the collection its records and indexes; the size is known of a lazy load only."""
         if self._unfit:
             raise next(iter(self._unfit.values()))
-        records = self.records
-        resident = [one for rid, one in self._resident.items() if records.get(rid) is one]
-        if not self._lazy:
+        rids = self.rids if self._ascends else self._live()
+        resident = list(self._resident.values())
+        records: MutableMapping[int, Record] = self._resident
+        if self._lazy:
+            records = Unmade(rids, self._at, self._home)
+            records.update(self._resident)
+        else:
             data_size_bytes = sum([len(record.raw) for record in resident])
-        self._home.settle_all(resident, len(records), data_size_bytes)
-        rids = self._rids
-        if not self._ascends or len(rids) > len(records):  # lines were replaced
-            keys = dict(zip(rids, self._id_keys, strict=True))
-            self._c.ids.clear()
-            self._c.ids.update(zip(map(keys.__getitem__, records), records, strict=True))
-            rids = array("q", sorted(records))
-        self._c.load(records, rids, data_size_bytes)
+        self._home.settle_all(resident, len(rids), data_size_bytes)
+        self._c.load(records, packed(rids), data_size_bytes)
         for number, index in enumerate(self._indexes):
             index.fill(self._final(self._entries[number], number))
+
+    def _live(self) -> list[int]:
+        """Make the `_id` table of each record's last line; return the numbers in order."""
+        keys = dict(zip(self.rids, self._id_keys, strict=True))
+        ids = self._c.ids
+        ids.clear()
+        ids.update(zip(keys.values(), keys, strict=True))
+        ids.pop(b"", None)
+        return sorted(compress(keys, keys.values()))
 
     def _final(self, entries: list[bytes], number: int) -> list[bytes]:
         """Exchange the entries of replaced lines for those of the last ones."""

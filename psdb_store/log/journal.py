@@ -21,6 +21,7 @@ from functools import partial
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.marks import Marks
 from psdb_store.failures import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
@@ -323,7 +324,7 @@ class Journal:
         segment = self.segments[-1]
         blanks_at, self._padded = self._padded and segment.size, 0
         if renewed:
-            segment.format, segment.marks = format_, []
+            segment.format, segment.marks = format_, Marks()
         else:
             segment = self._next_segment(segment, format_)
             self.segments.append(segment)
@@ -439,7 +440,7 @@ class Journal:
             await self._disk.submit(THREAD, self._last_remover(gone.name))
         segment = self.segments[-1]
         segment.size = await self._offset_of(segment, end.index + 1)
-        segment.marks = [mark for mark in segment.marks if mark[0] <= end.index]
+        segment.marks.drop_above(end.index)
         path, size = f"{self._folder}/{segment.name}", segment.size
 
         def work() -> DiskFile:

@@ -77,10 +77,10 @@ def _enter_change(c: Collection, rid: int, old: Document, new: Document) -> None
 
 def _delete(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     old = c.records[effect["rid"]]
-    doc = old.document() if c.secondary else {}
+    doc = old.peek()
     for index in c.secondary:
         index.discard(keys_or_none(index, doc), old.rid)
-    c.take_out(old, c.id_key_of(old), at)
+    c.take_out(old, c.key_of(doc, old.rid), at)
     return c, None, old
 
 

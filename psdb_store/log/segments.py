@@ -24,6 +24,7 @@ from typing import Any, Final
 import orjson
 from msgspec import Struct
 
+from psdb_base.marks import Marks
 from psdb_store.failures import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, is_sound, line_hash, seal
 
@@ -66,7 +67,7 @@ class Segment:
         before: Position of the last entry before this segment.
         wall_ms: Wall time of its creation.
         size: Bytes, header included.
-        marks: Some (index, offset) pairs, ascending, where reading may begin.
+        marks: Indexes and offsets of some lines, where reading may begin.
         format: The highest format of entries that it may hold.
 
     """
@@ -76,27 +77,23 @@ class Segment:
     previous: str | None
     wall_ms: int
     size: int = 0
-    marks: list[tuple[int, int]] = field(default_factory=list)
+    marks: Marks = field(default_factory=Marks)
     format: int = 1
 
     @property
     def next_mark(self) -> int:
         """The offset from which on a line gets a mark."""
-        return self.marks[-1][1] + _MARK_BYTES if self.marks else 0
+        return self.marks.offsets[-1] + _MARK_BYTES if self.marks.offsets else 0
 
     def mark(self, index: int, offset: int) -> None:
         """Note where an entry's line begins, if the last mark is far enough away."""
-        if not self.marks or offset - self.marks[-1][1] >= _MARK_BYTES:
-            self.marks.append((index, offset))
+        if offset >= self.next_mark:
+            self.marks.add(index, offset)
 
     def offset_before(self, index: int) -> int:
         """Return an offset at or before the entry's line where a line begins."""
-        found = 0
-        for marked, offset in self.marks:
-            if marked > index:
-                break
-            found = offset
-        return found
+        count = self.marks.count_to(index)
+        return self.marks.offsets[count - 1] if count else 0
 
 
 def segment_name(first_index: int) -> str:

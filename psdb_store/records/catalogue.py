@@ -33,6 +33,7 @@ from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import HOT
 from psdb_store.records.sessions import SessionTable
 
 ID_INDEX_SPEC: Final[Document] = {"v": 2, "key": {"_id": 1}, "name": "_id_"}
@@ -102,6 +103,7 @@ class Catalogue:
         self._take_out(c)
         c.dropped = True
         c.dirty.clear()
+        HOT.give_way(c.count)
         if c.data is not None:
             c.data.home.drop()
             self.discarded.append(c.data)

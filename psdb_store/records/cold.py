@@ -13,12 +13,14 @@ synchronous, checks the line's checksum and number, and for a batch reads neighb
 
 from __future__ import annotations
 
+import struct
 from array import array
 from collections import deque
 from typing import Any, Final
 
 import orjson
 
+from psdb_base.bson_codec import encode_plain
 from psdb_base.errors import Code, MongoError
 from psdb_store.failures import StorageDamagedError
 from psdb_store.files.data_file import line_rid
@@ -40,6 +42,11 @@ _ROOM_BYTES_MAX: Final = 1024 * 1024
 """Room is made for at least this fraction of the bound at once, but no more than these bytes."""
 
 
+def packed(numbers: list[int]) -> array[int]:
+    """Return an array of numbers, in a third of the time that its constructor takes."""
+    return array("q", struct.pack(f"{len(numbers)}q", *numbers))
+
+
 class Offsets:
     """Where the line of each record begins in a data file: eight bytes a number."""
 
@@ -56,7 +63,7 @@ class Offsets:
         page[rid & (_PAGE - 1)] = offset
 
     def put_all(self, rids: list[int], offsets: list[int]) -> None:
-        """Note many records' lines; of numbers without a gap, a page at a time."""
+        """Note the lines of one or more records; of numbers without a gap, a page at a time."""
         if rids != list(range(rids[0], rids[0] + len(rids))):
             for rid, offset in zip(rids, offsets, strict=True):
                 self.put(rid, offset)
@@ -65,9 +72,13 @@ class Offsets:
         while at < len(rids):
             self.put(rids[at], offsets[at])
             page, start = divmod(rids[at], _PAGE)
-            part = array("q", offsets[at : at + _PAGE - start])
+            part = packed(offsets[at : at + _PAGE - start])
             self._pages[page][start : start + len(part)] = part
             at += len(part)
+
+    def has(self, rid: int) -> bool:
+        """Tell whether a record has had a line; none begins where the header does."""
+        return rid >> _PAGE_BITS in self._pages and self.get(rid) > 0
 
     def get(self, rid: int) -> int:
         """Return where the line of a record begins that has one."""
@@ -321,10 +332,11 @@ class Home:
         for record, line in zip(records, lines, strict=True):
             if not is_sound(line) or line_rid(line) != (record.rid, False):
                 raise self._damage(self.offsets.get(record.rid), "the line is damaged (checksum)")
-        parsed: list[dict[str, Any]] = orjson.loads(b"[%b]" % b",".join(lines))
-        raws = [
-            read_document(one["o"], line.count(b'{"$'))[0]
-            for one, line in zip(parsed, lines, strict=True)
+        text = b"[%b]" % b",".join(lines)
+        values: list[dict[str, Any]] = [one["o"] for one in orjson.loads(text)]
+        raws = encode_plain(values) if b'{"$' not in text else [
+            read_document(value, line.count(b'{"$'))[0]
+            for value, line in zip(values, lines, strict=True)
         ]
         total = sum(map(len, raws))
         self._store.make_room(total)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterator, MutableMapping
 from typing import TYPE_CHECKING, Any
 
 import orjson
@@ -23,6 +23,7 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.blocks import BLOCK_BITS, Block
 from psdb_store.records.excerpts import Excerpts
 from psdb_store.records.record import HOT, Record, documents_of
+from psdb_store.records.unmade import Unmade
 
 if TYPE_CHECKING:
     from psdb_store.transactions.claims import Claims
@@ -84,7 +85,7 @@ class Collection:
         self.rewrite = False
         self.scans = 0
         self.next_rid = 1
-        self.records: dict[int, Record] = {}
+        self.records: MutableMapping[int, Record] = {}
         self.ids: dict[bytes, int] = {}
         self.tombstones: dict[int, tuple[int, Record]] = {}
         self.dirty: dict[int, Record | bytes | None] = {}
@@ -169,6 +170,8 @@ class Collection:
         do not disturb the position.
         """
         records = self.records
+        if type(records) is Unmade and records.is_whole:
+            records = self.records = records.made
         found: list[Record] = []
         from_start = after is None and not reverse
         if from_start:
@@ -339,9 +342,13 @@ class Collection:
                 self.tidy_order()
 
     def tidy_order(self) -> None:
-        """Drop the numbers of vanished records from the natural order."""
+        """Drop the numbers of vanished records from the natural order, and free their room."""
         records, tombstones = self.records, self.tombstones
         self._order = array("q", [n for n in self._order if n in records or n in tombstones])
+        for table in (records, self.ids, tombstones):
+            if type(table) is dict:
+                _shrink(table)
+        HOT.give_way(self._stale)
         self._stale = 0
 
     def undo_put(self, record: Record, id_key: bytes) -> None:
@@ -383,7 +390,9 @@ class Collection:
             return rid.to_bytes(8, "big")
         return order.key(doc.get("_id", MISSING), self.collation)
 
-    def load(self, records: dict[int, Record], rids: array[int], data_size_bytes: int) -> None:
+    def load(
+        self, records: MutableMapping[int, Record], rids: array[int], data_size_bytes: int
+    ) -> None:
         """Take over all records of a data file, and their numbers in order; `ids` has them."""
         self.records, self._order, self.excerpts = records, rids, None
         self._first_rid = 0
@@ -398,3 +407,10 @@ class Collection:
         """Recompute which indexes writes keep up, after a change to `indexes` or `building`."""
         ready = [index for name, index in self.indexes.items() if name != "_id_"]
         self.secondary = ready + list(self.building.values())
+
+
+def _shrink(table: dict[Any, Any]) -> None:
+    """Fit a dictionary to its content: by itself it keeps the room of what was deleted."""
+    content = dict(table)
+    table.clear()
+    table.update(content)

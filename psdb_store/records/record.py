@@ -49,6 +49,9 @@ class Record(Struct, eq=False, gc=False):
     prev: Record | None = None
     doc: Any = None
     home: Home | None = None
+    # Without this a record has the size of a dictionary or list, and shares their pools in Python's
+    # allocator. A few of those that live on would keep half of a dropped collection's memory.
+    _padding: None = None
 
     def document(self) -> Document:
         """Return the decoded document. Callers must not change it."""
@@ -132,6 +135,14 @@ class HotDocuments:
             oldest = self._records.popleft()
             oldest.doc = None
             self._bytes -= len(oldest.raw)
+
+    def give_way(self, gone: int) -> None:
+        """Let all go when so many records have left the store that a good part may be of those."""
+        if gone * 4 > len(self._records):
+            for record in self._records:
+                record.doc = None
+            self._records.clear()
+            self._bytes = 0
 
 
 HOT: Final = HotDocuments(CACHE_BYTES)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import platform
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -136,6 +137,20 @@ def test_memory_does_not_grow_with_what_was_done(fresh_server: Server) -> None:
         deadline = time.monotonic() + 20
         while fresh_server.resident_bytes() > before + 32 * MIB:
             assert time.monotonic() < deadline, (before, fresh_server.resident_bytes())
+            time.sleep(0.1)
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other libraries cannot be told to")
+def test_the_memory_of_a_dropped_collection_goes_back_to_the_system(fresh_server):
+    with MongoClient(fresh_server.uri) as client:
+        empty = fresh_server.resident_bytes()
+        client.t.c.insert_many({"_id": n, "k": n, "name": f"user {n}"} for n in range(300_000))
+        client.admin.command("fsync")
+        taken = fresh_server.resident_bytes() - empty
+        client.t.c.drop()
+        deadline = time.monotonic() + 40
+        while (left := fresh_server.resident_bytes() - empty) > taken / 2:
+            assert time.monotonic() < deadline, (taken / MIB, left / MIB)
             time.sleep(0.1)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import random
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -74,6 +75,32 @@ def test_a_scan_reads_neighbours_at_once(restart: bool) -> None:
     run(scenario, SimDisk())
 
 
+def test_a_start_makes_no_record_before_it_is_asked_for():
+    async def scenario(world):
+        engine, c = await filled(world, 1000)
+        await put(engine, c, {"_id": 1000, "exact": float("inf")})
+        with engine.unit() as unit:
+            unit.remove(c, 300)
+            unit.put(c, {"_id": 301, "n": -1})
+            unit.commit()
+        before = state_of(engine)
+        await engine.close()
+        engine = await open_engine(world, cache_bytes=0, eager_documents=0)
+        c = engine.collection("db", "c")
+        assert (len(c.records), len(c.records.made)) == (1000, 1001 - 767)  # the exact one's page
+        assert (by_id(c, 300), by_id(c, 301)) == (None, {"_id": 301, "n": -1})
+        with engine.unit() as unit:  # nothing brings a deleted one back, whose page is made late
+            unit.remove(c, 0)
+            unit.remove(c, 1000)
+            assert (c.get(1), c.get(1001), len(c.records)) == (None, None, 998)
+        assert state_of(engine) == before
+        check_consistent(engine)
+        c.scan(None, 1)
+        assert type(c.records) is dict
+
+    run(scenario, SimDisk())
+
+
 def test_lines_of_all_sizes_are_read_back_whole() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=0)
@@ -112,6 +139,30 @@ def test_the_bound_holds_and_small_collections_stay() -> None:
         assert cache["recordBytes"] == engine.cold.resident_bytes
         assert cache["unsavedRecordBytes"] == 0
         check_consistent(engine)
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("how", ["drop", "delete"])
+def test_neither_cache_nor_tables_keep_the_room_of_what_is_gone(how):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n} for n in range(5000)))
+        HOT.give_way(sys.maxsize)
+        records = c.scan(None, 5000)
+        assert all(record.document() and record.holds_document for record in records)
+        if how == "drop":
+            await engine.drop_collection(c)
+        else:
+            with engine.unit() as unit:
+                for record in records[10:]:
+                    unit.delete(c, record)
+                unit.commit()
+            await engine.committed(engine.log_end)
+            assert sum(map(sys.getsizeof, (c.records, c.ids, c.tombstones))) < 100_000
+            check_consistent(engine)
+        assert not any(record.holds_document for record in records[10:])
 
     run(scenario, SimDisk())
 
