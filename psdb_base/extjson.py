@@ -212,10 +212,10 @@ def joined_lines(docs: list[Document]) -> bytes:
 
 
 def plain_lines(
-    raws: list[bytes], joined: bytes, depth_max: int
+    raws: list[bytes], joined: bytes, depth_max: int, decoded: list[Document] | None = None
 ) -> tuple[list[Document], list[bytes]] | None:
     """Check, decode and write many documents as `document_line` does; None unless all are plain."""
-    docs = bson_codec.decode_many(raws, joined, depth_max)
+    docs = bson_codec.decode_many(raws, joined, depth_max, decoded)
     if docs is None:
         return None
     try:

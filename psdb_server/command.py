@@ -49,7 +49,7 @@ class Request(Struct):
 
     `args` holds the command's checked fields; `target` is the value of the first field
     (the collection's name for most commands); `sequences` are the raw documents of kind-1
-    sections by name.
+    sections by name: those of an `insert`, and those that `bson_codec.decode_at_once` has decoded.
     """
 
     node: Node

@@ -175,11 +175,12 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
             raise MongoError(
                 40413, f"Field '{name}' is given twice: in the body and as a document sequence"
             )
-        sequences[name] = documents
         if name == "documents" and command.name == "insert":
-            body[name] = []
+            body[name], sequences[name] = [], documents
+        elif (decoded := bson_codec.decode_at_once(documents)) is not None:
+            body[name], sequences[name] = decoded, documents
         else:
-            body[name] = bson_codec.decode_all(documents)
+            body[name] = list(map(bson_codec.decode, documents))
     return sequences
 
 

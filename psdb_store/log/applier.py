@@ -21,7 +21,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
 
-import orjson
+import msgspec
 from bson.timestamp import Timestamp
 
 from psdb_base.extjson import from_json
@@ -43,6 +43,7 @@ from psdb_world.hybrid_clock import number_of
 APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 """Kinds of entries whose effects hold as soon as the entry is there. Those of a `prepare` wait for
 its `commit` or `abort`."""
+_parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _KIND_AND_PLACE: Final = itemgetter("op", "ui")
 
 
@@ -87,13 +88,13 @@ class Applier:
         for place, line in enumerate(self._lines, self.applied.index + 1):
             if place > index:
                 return None
-            if is_catalogue(line) and _new_indexes(orjson.loads(line)):
+            if is_catalogue(line) and _new_indexes(_parse(line)):
                 return place
         return None
 
     async def prepare_build(self, slice_documents: int) -> None:
         """Build the indexes that the next entry brings, in slices; nothing is applied meanwhile."""
-        body: dict[str, Any] = orjson.loads(self._lines[0])
+        body = _parse(self._lines[0])
         built: dict[bytes, Index] = {}
         for effect in _new_indexes(body):
             c = self._catalogue.by_uuid[bytes.fromhex(effect["ui"])]
@@ -130,7 +131,7 @@ class Applier:
         """
         while self._lines and self.applied.index < index:
             line = self._lines.popleft()
-            body: dict[str, Any] = orjson.loads(line)
+            body = _parse(line)
             settle(min(body["commit"], self.applied.index))
             entry = self._apply(line, body)
             self.applied = Position(body["index"], body["term"], line_hash(line))

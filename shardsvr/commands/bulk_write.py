@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import groupby, islice
+from operator import is_, methodcaller
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -25,7 +27,6 @@ from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.writer import Writer, writer_of
 
 _INSERTS_TOGETHER_MAX: Final = 1024
-_PLAIN_INSERT: Final = re.compile(rb"....\x10insert\0....\x03document\0", re.DOTALL)
 _DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
 
 _NAMESPACE: Final = FieldSet(
@@ -119,7 +120,10 @@ async def bulk_write(request: Request) -> Reply:
 
 
 def _parsed(operation: Document) -> Document:
-    """Check an operation's fields; a malformed one fails the whole command."""
+    """Check an operation's fields; a malformed one fails the whole command.
+
+    An insert as drivers write it is returned itself, which tells where its document's bytes are.
+    """
     kind = next(iter(operation), "")
     if kind == "insert" and len(operation) == 2 and type(operation[kind]) is int:
         if type(operation.get("document")) is dict:
@@ -132,29 +136,26 @@ def _parsed(operation: Document) -> Document:
 async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
     """Run the operations in order; inserts that follow each other in one collection together."""
     args = bulk.request.args
-    errors_only, ordered = args.get("errorsOnly", False), args.get("ordered", True)
-    index = 0
-    while index < len(operations):
-        end = _inserts_end(operations, index)
-        if end > index:
-            rows = await _insert(bulk, index, operations[index:end])
+    first = 0
+    for some in _steps(operations):
+        if "insert" in some[0]:
+            await _insert(bulk, first, some)
         else:
-            rows = [await _run(bulk, index, operations[index])]
-            await bulk.request.op.checkpoint(1)
-        index += len(rows)
-        bulk.rows += [row for row in rows if not errors_only or row["ok"] == 0.0]
-        if rows[-1]["ok"] == 0.0 and (ordered or bulk.writer.all_or_nothing):
+            row = await _run(bulk, first, some[0])
+            if row["ok"] == 0.0 or not args.get("errorsOnly", False):
+                bulk.rows.append(row)
+        if bulk.counts["nErrors"] and (args.get("ordered", True) or bulk.writer.all_or_nothing):
             return
+        first += len(some)
+        if first < len(operations):
+            await bulk.request.op.checkpoint(len(some))
 
 
-def _inserts_end(operations: list[Document], start: int) -> int:
-    """Return where the inserts into one collection that begin at `start` end."""
-    space = operations[start].get("insert")
-    for index in range(start, min(len(operations), start + _INSERTS_TOGETHER_MAX)):
-        operation = operations[index]
-        if next(iter(operation), "") != "insert" or operation["insert"] != space:
-            return index
-    return min(len(operations), start + _INSERTS_TOGETHER_MAX)
+def _steps(operations: list[Document]) -> Iterator[list[Document]]:
+    """Yield inserts into one collection together, and each other operation alone."""
+    for space, group in groupby(operations, methodcaller("get", "insert")):
+        while some := list(islice(group, 1 if space is None else _INSERTS_TOGETHER_MAX)):
+            yield some
 
 
 async def _run(bulk: _Bulk, index: int, operation: Document) -> Document:
@@ -182,33 +183,29 @@ def _failed(bulk: _Bulk, index: int, error: MongoError, *, updates: bool = False
     return row | document
 
 
-async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> list[Document]:
-    """Run inserts into one collection; return the rows of those that ran."""
+async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
+    """Run inserts into one collection, and note the rows of those that ran."""
     request, name = bulk.on(operations[0]["insert"])
     args = bulk.request.args
     run = InsertRun(
         request, name, bulk.writer, ordered=args.get("ordered", True),
         validate=not args.get("bypassDocumentValidation", False), first=first,
     )
-    await run.run(_documents(bulk, first, operations))
+    documents = [operation["document"] for operation in operations]
+    places = slice(first, first + len(operations))
+    raws = request.sequences.get("ops")
+    if raws is not None and all(map(is_, operations, args["ops"][places])):
+        await run.run([raw[_DOCUMENT_AT:-1] for raw in raws[places]], documents)
+    else:
+        await run.run(list(map(bson_codec.encode, documents)))
     request.node.operations.counters.inserted(run.done, run.count)
     bulk.counts["nInserted"] += run.count
     errors = dict(run.errors)
-    return [
+    bulk.rows += [
         _failed(bulk, first + at, errors[at]) if at in errors
         else {"ok": 1.0, "idx": first + at, "n": 1}
-        for at in range(run.done)
+        for at in (errors if args.get("errorsOnly", False) else range(run.done))
     ]
-
-
-def _documents(bulk: _Bulk, first: int, operations: list[Document]) -> list[bytes]:
-    """Return the documents of inserts, cut out of the message where drivers put them."""
-    raws = bulk.request.sequences.get("ops", [])[first : first + len(operations)]
-    if raws and all(map(_PLAIN_INSERT.match, raws)):
-        documents = [raw[_DOCUMENT_AT:-1] for raw in raws]
-        if all(len(one) == int.from_bytes(one[:4], "little") for one in documents):
-            return documents
-    return [bson_codec.encode(operation["document"]) for operation in operations]
 
 
 async def _update(bulk: _Bulk, index: int, operation: Document) -> Document:

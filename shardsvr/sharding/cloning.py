@@ -40,15 +40,14 @@ async def records_in(
         async for batch in _by_scan(collection, pattern, low, high, pause):
             yield batch
         return
-    after: tuple[bytes, int] | None = None
     while True:
-        found = index.scan(low, high, high_inclusive=False, after=after, limit=_SLICE)
-        if not found:
+        rids, low = index.rids_between(low, high, _SLICE)
+        if not rids:
             return
-        after = found[-1]
-        records = [collection.get(rid) for _key, rid in found]
-        yield [record for record in records if record is not None]
-        await pause(len(found))
+        records = list(filter(None, map(collection.records.get, rids)))
+        collection.warm(records)
+        yield records
+        await pause(len(rids))
 
 
 async def _by_scan(
@@ -99,7 +98,7 @@ async def size_of(
     """Return bytes and number of the documents of a range, counting no further than `enough`."""
     size = count = 0
     async for records in records_in(collection, pattern, low, high, pause):
-        size += sum(len(record.raw) for record in records)
+        size += sum([len(record.raw) for record in records])
         count += len(records)
         if enough is not None and size > enough:
             break

@@ -15,8 +15,10 @@ The recipient owns nothing before the commit; its pending range deletion covers 
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from bson.binary import Binary
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
 
 _BATCH_BYTES: Final = 4 * 1024 * 1024
+_BATCH_DOCUMENTS: Final = 4096
 _LOG_SLICE: Final = 1000
 _CATCH_UP_ENTRIES: Final = 200
 _CATCH_UP_ROUNDS: Final = 50
@@ -200,6 +203,8 @@ class Donation(SectionHolder):
         limit = self.document.get("bytesMax")
         if limit is None or self.document.get("forceJumbo"):
             return
+        if part.collection.data_size_bytes <= limit:
+            return
         size, _count = await size_of(
             part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint,
             enough=limit,
@@ -244,10 +249,11 @@ class Donation(SectionHolder):
 
         The recipient serves nothing of it before it has all, so the order does not matter.
         """
-        for part in _by_size([(one.rid, one.raw) for one in records], lambda one: len(one[1])):
-            fields: Document = {"documents": Binary(b"".join(raw for _, raw in part))}
+        rids = (record.rid for record in records)
+        for raws in _by_size([record.raw for record in records], len):
+            fields: Document = {"documents": Binary(b"".join(raws))}
             if self._part.collection.is_timeseries:  # measurements are known by their numbers
-                fields["origins"] = [rid for rid, _ in part]
+                fields["origins"] = list(islice(rids, len(raws)))
             await self._send_one(**fields)
         removals = [{"_id": one} for one in removed]
         for removal in _by_size(removals, lambda one: len(bson_codec.encode(one))):
@@ -267,10 +273,9 @@ class Donation(SectionHolder):
         async for records in records_in(
             part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint
         ):
-            for record in records:
-                copies.append(record)
-                size += len(record.raw)
-            if size > _BATCH_BYTES or len(copies) >= _LOG_SLICE:
+            copies += records
+            size += sum([len(record.raw) for record in records])
+            if size > _BATCH_BYTES or len(copies) >= _BATCH_DOCUMENTS:
                 await self._send_clones(copies, size)
                 copies, size = [], 0
         if copies:
@@ -389,17 +394,11 @@ def _session_document(lsid: SessionId, number: int, runs: list[Run]) -> Document
 
 def _by_size(items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Yield the items in lists of not much more than a batch's bytes."""
-    part: list[T] = []
-    size = 0
-    for item in items:
-        more = size_of(item)
-        if part and size + more > _BATCH_BYTES:
-            yield part
-            part, size = [], 0
-        part.append(item)
-        size += more
-    if part:
-        yield part
+    sums, start = list(accumulate(map(size_of, items), initial=0)), 0
+    while start < len(items):
+        end = max(start + 1, bisect_right(sums, sums[start] + _BATCH_BYTES) - 1)
+        yield items[start:end]
+        start = end
 
 
 async def is_committed(state: ShardingState, spec: Document) -> bool:

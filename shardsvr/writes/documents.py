@@ -115,12 +115,14 @@ def as_it_is(raw: bytes) -> tuple[Document, bytes] | None:
     return document, line
 
 
-def as_they_are(raws: list[bytes]) -> tuple[list[Document], list[bytes]] | None:
+def as_they_are(
+    raws: list[bytes], decoded: list[Document] | None = None
+) -> tuple[list[Document], list[bytes]] | None:
     """Return documents and their JSON, if `prepare_insert` would leave all of them alone."""
     joined = b"".join(raws)
     if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
         return None
-    found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX)
+    found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX, decoded)
     if found is None or (b"\x11" in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
         return None
     return found

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
 from psdb_server.command import Request
 from psdb_server.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalogue import timeseries
@@ -65,10 +66,11 @@ class InsertRun:
         self.count = 0
         self.errors: list[tuple[int, MongoError]] = []
         self._claimed: ClaimedError | None = None
+        self._decoded: list[Document] | None = None
 
-    async def run(self, raws: list[bytes]) -> None:
-        """Insert all of `raws`."""
-        member, request = self.member, self.request
+    async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
+        """Insert all of `raws`; `decoded` is what `bson_codec.decode_at_once` made of them."""
+        member, request, self._decoded = self.member, self.request, decoded
         while self.done < len(raws):
             with waiting():
                 await member.engine.room()
@@ -147,7 +149,8 @@ class InsertRun:
             return False
         if len(raws) == 1 or sum(map(len, raws)) > units.BYTES_MAX:
             return False
-        found = documents.as_they_are(raws)
+        decoded = self._decoded and self._decoded[self.done : self.done + len(raws)]
+        found = documents.as_they_are(raws, decoded)
         try:
             if found is None or not (owned is None or all(map(owned.owns, found[0]))):
                 return False

@@ -5,10 +5,13 @@ from __future__ import annotations
 import uuid
 from typing import Any
 
-from bson import Binary, Int64
+import bson
+import pytest
+from bson import Binary, Int64, Regex
 from pymongo import MongoClient, UpdateOne
 from pymongo.monitoring import CommandListener, CommandStartedEvent
 
+from psdb_wire.frames import build_op_msg
 from servers import RawClient, Server
 
 
@@ -107,3 +110,34 @@ def test_retry_of_many_statements_has_no_effect(server: Server, db: Any) -> None
         assert (reply["nInserted"], reply["nErrors"], reply["nModified"]) == (600, 0, 1)
     assert db.a.count_documents({}) == 600
     assert db.a.find_one({"_id": 5}) == {"_id": 5, "n": 1}
+
+
+def nested(depth):
+    return 1 if not depth else {"a": nested(depth - 1)}
+
+
+@pytest.mark.parametrize("odd", [
+    {"_id": 300, "v": float("nan")}, {"_id": 300, "v": {"$a": 1}}, {"v": 1, "_id": 300},
+    {"_id": 300, "v": {"$ref": "c", "$id": 1}}, {"_id": [300]}, {"_id": 299.0}, {"_id": {"$a": 1}},
+    {"_id": 300, "v": nested(190)}, {"_id": 300, "v": Regex("a", "xi")},
+], ids=lambda odd: repr(odd)[:40])
+def test_inserts_in_a_sequence_are_stored_as_those_of_insert(server, db, odd):
+    rows = [odd if n == 300 else {"_id": n, "v": [n]} for n in range(1100)]
+    client = RawClient(("127.0.0.1", server.port))
+
+    def send(command, field, documents):
+        sequence = field, list(map(bson.encode, documents))
+        return client.exchange(build_op_msg(1, 0, bson.encode(command), sequences=[sequence]))
+
+    plain = send({"insert": "b", "ordered": False, "$db": db.name}, "documents", rows)
+    bulk = send(
+        {"bulkWrite": 1, "nsInfo": [{"ns": f"{db.name}.a"}], "ordered": False, "errorsOnly": True,
+         "$db": "admin"},
+        "ops", [{"insert": 0, "document": row} for row in rows],
+    )
+    client.close()
+    assert bulk["nInserted"] == plain["n"] >= 1099
+    assert [(row["idx"], row["code"]) for row in bulk["cursor"]["firstBatch"]] == [
+        (row["index"], row["code"]) for row in plain.get("writeErrors", [])
+    ]
+    assert b"".join(db.a.find_raw_batches()) == b"".join(db.b.find_raw_batches())
