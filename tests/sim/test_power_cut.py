@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -32,13 +33,14 @@ FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
 SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(FIRST, FIRST + COUNT)
 SEEDS_UNTIL_FOUND = 40
 ROOT = Path(__file__).resolve().parents[2]
+first_run = cache(run_seed)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_was_acknowledged_survives_power_cuts(seed: int) -> None:
     try:
-        result = run_seed(seed)
+        result = first_run(seed)
     except Exception as error:
         pytest.fail(f"PSDB_SEED={seed}: {type(error).__name__}: {error}")
     assert result.operations > 0
@@ -51,12 +53,12 @@ def test_what_was_acknowledged_survives_power_cuts(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 9])
 def test_a_seed_repeats_every_step(seed: int) -> None:
-    first = run_seed(seed)
+    first = first_run(seed)
     assert run_seed(seed, expected=first.checksums).trace == first.trace
 
 
 def test_seeds_differ() -> None:
-    assert run_seed(15).trace != run_seed(36).trace
+    assert first_run(15).trace != first_run(2).trace
 
 
 @pytest.mark.slow
@@ -70,11 +72,11 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
             check=True,
         )
         traces.append(done.stdout)
-    assert traces == [f"{run_seed(15).trace}\n"] * 2
+    assert traces == [f"{first_run(15).trace}\n"] * 2
 
 
 def test_the_first_step_that_differs_is_told() -> None:
-    first = run_seed(15)
+    first = first_run(15)
     other = Scenario(15, expected=first.checksums)
     other.plan.conditions.delay_seconds *= 1.001
     with pytest.raises(NonDeterminism, match="non-determinism detected at step"):

@@ -20,7 +20,6 @@ from psdb_world.ports import World
 from simdisk import SimDisk
 from store_kit import DBPATH, State, open_engine, put, run, state_of
 
-BITS = range(8)
 JOURNAL = f"{DBPATH}/journal/0000000000000001.jsonl"
 
 
@@ -78,25 +77,31 @@ def test_every_cut_recovers_a_prefix(store: tuple[SimDisk, dict[int, State], byt
     assert reached[-1] == max(states)
 
 
-def test_every_flipped_bit_is_refused_or_cut(
-    store: tuple[SimDisk, dict[int, State], bytes],
-) -> None:
+@pytest.fixture(params=[0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 8))])
+def flips(request):
+    """Flip a bit of each byte in turn; the eight cases together flip every bit."""
+
+    def flipped(data):
+        for at, byte in enumerate(data):
+            yield at, data[:at] + bytes([byte ^ 1 << (at + request.param) % 8]) + data[at + 1 :]
+
+    return flipped
+
+
+def test_every_flipped_bit_is_refused_or_cut(store, flips):
     """The journal ends with a note that all is durable: only damage to that note is cut."""
     disk, states, data = store
     last_line = data.rindex(b"\n", 0, len(data) - 1) + 1
-    for at in range(len(data)):
-        for bit in BITS:
-            flipped = bytearray(data)
-            flipped[at] ^= 1 << bit
-            damaged = _with_journal(disk, bytes(flipped))
-            if at >= last_line:
-                assert _open(damaged) == (max(states), states[max(states)])
-                continue
-            with pytest.raises(StorageDamagedError) as refusal:
-                _open(damaged)
-            line = data.count(b"\n", 0, at) + 1
-            assert (refusal.value.path, refusal.value.line) == (JOURNAL, line)
-            assert f"{JOURNAL}:{line}" in str(refusal.value)
+    for at, flipped in flips(data):
+        damaged = _with_journal(disk, flipped)
+        if at >= last_line:
+            assert _open(damaged) == (max(states), states[max(states)])
+            continue
+        with pytest.raises(StorageDamagedError) as refusal:
+            _open(damaged)
+        line = data.count(b"\n", 0, at) + 1
+        assert (refusal.value.path, refusal.value.line) == (JOURNAL, line)
+        assert f"{JOURNAL}:{line}" in str(refusal.value)
 
 
 def test_a_flip_without_a_later_note_is_cut(
@@ -168,20 +173,17 @@ def _checkpointed() -> tuple[SimDisk, State]:
     "name",
     ["manifest.json", "member.json", "data/d/c/00000001.jsonl", "sessions/00000002.jsonl"],
 )
-def test_every_flip_in_other_files_is_refused(name: str) -> None:
+def test_every_flip_in_other_files_is_refused(name, flips):
     disk, _ = _checkpointed()
     path = f"{DBPATH}/{name}"
     data = disk.files()[path]
-    for at in range(len(data)):
-        for bit in BITS:
-            flipped = bytearray(data)
-            flipped[at] ^= 1 << bit
-            copy = disk.copy()
-            copy.put(path, bytes(flipped))
-            with pytest.raises(StorageDamagedError) as caught:
-                _open(copy)
-            assert caught.value.path == path
-            assert caught.value.line in (data.count(b"\n", 0, at) + 1, data.count(b"\n", 0, at))
+    for at, flipped in flips(data):
+        copy = disk.copy()
+        copy.put(path, flipped)
+        with pytest.raises(StorageDamagedError) as caught:
+            _open(copy)
+        assert caught.value.path == path
+        assert caught.value.line in (data.count(b"\n", 0, at) + 1, data.count(b"\n", 0, at))
 
 
 def test_a_data_file_that_lost_its_end_is_refused() -> None:
