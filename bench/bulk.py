@@ -34,7 +34,8 @@ from cluster.up import Cluster  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 30_000
-ROUNDS = 5
+ROUNDS = 9
+INSTALLING = "Installing a snapshot"
 ROWS = [
     {"_id": n, "k": n * 7919 % 10_007, "name": f"customer {n}", "tags": [n % 5, n % 7]}
     for n in range(1, DOCUMENTS + 1)
@@ -75,11 +76,13 @@ def import_(cluster: Cluster, c: Any) -> Callable[[], Any]:
     return partial(subprocess.run, words, check=True, capture_output=True, cwd=cluster.checkout)
 
 
-def catch_up(cluster: Cluster, c: Any) -> Callable[[], Any]:
+def catch_up(cluster: Cluster, c: Any, noise: int = 0) -> Callable[[], Any]:
     """Have a secondary miss the documents; it has applied them when all confirm one more."""
     members = cluster.addresses("rs0")
     behind = next(one for one in members if one != cluster.primary(members))
     cluster.signal(behind, signal.SIGSTOP)
+    for _ in range(noise):
+        c.database.get_collection("noise", write_concern=WriteConcern(2)).insert_one({})
     c.with_options(write_concern=WriteConcern(2)).insert_many(ROWS[1:])
 
     def come_back() -> None:
@@ -87,6 +90,22 @@ def catch_up(cluster: Cluster, c: Any) -> Callable[[], Any]:
         c.with_options(write_concern=WriteConcern(3)).insert_one(ROWS[0])
 
     return come_back
+
+
+def sync_files(cluster: Cluster, c: Any) -> Callable[[], Any]:
+    """Have a secondary miss more than the log keeps, so that it gets the data files."""
+    time.sleep(10)  # so long a primary keeps the log behind the files that it has sent last
+    come_back = catch_up(cluster, c, noise=300)  # more than it sends without an answer
+    c.database.client.admin.command("fsync")
+
+    def installed() -> int:
+        return sum(log.read_text().count(INSTALLING) for log in cluster.dbpath.glob("*.log"))
+
+    def by_files(before: int = installed()) -> None:
+        come_back()
+        assert installed() > before, "it came another way"
+
+    return by_files
 
 
 def migrate(_cluster: Cluster, c: Any) -> Callable[[], Any]:
@@ -104,6 +123,7 @@ LOADS: dict[tuple[str, ...], dict[str, Load]] = {
         **({"`mongorestore`": restore} if RESTORE else {}),
     },
     ("--replset", "rs0", "--replicas", "3"): {"a member catches up": catch_up},
+    ("--replset", "rs0", "--replicas", "3", "--oplogSize", "1"): {"initial sync": sync_files},
     ("--shards", "2"): {"a migration": migrate},
 }
 

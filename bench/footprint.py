@@ -11,6 +11,7 @@ import json
 import statistics
 import sys
 import tempfile
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -25,7 +26,8 @@ RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 1_000_000
 BATCH = 5000
 CONNECTIONS = 800
-STARTS = 3
+STARTS = 5
+RETURN_SECONDS = 25
 
 
 class Tree:
@@ -71,6 +73,16 @@ class Tree:
         self.note("s to build an index", timed(lambda: self.side.db.c.create_index("k"), 1) / 1e6)
         self.note("bytes an index entry", (self.server.resident_bytes() - full) / DOCUMENTS)
 
+    def drop(self) -> None:
+        """Read all documents in again, drop them, and give their memory time to go."""
+        for _ in self.side.db.c.find_raw_batches(batch_size=1000):
+            pass
+        full = self.server.resident_bytes()
+        self.side.db.c.drop()
+        time.sleep(RETURN_SECONDS)
+        left = self.server.resident_bytes() - self.empty
+        self.note("% of the memory left after a drop", 100 * left / (full - self.empty))
+
 
 def measure(trees: list[Tree]) -> None:
     """Take all of them through each step in turns."""
@@ -85,6 +97,8 @@ def measure(trees: list[Tree]) -> None:
         tree.index()
     for tree in trees * STARTS:
         tree.restart("s to start with the index")
+    for tree in trees:
+        tree.drop()
 
 
 def main() -> None:

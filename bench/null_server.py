@@ -3,14 +3,19 @@
 Run as `python bench/null_server.py PORT`; with port 0 it prints the port it got. It reads no
 more of a message than its length, its id and the first element's name, so what a real server
 needs above its times is what commands cost. With `--times` behind the port its replies tell the
-cluster's time, as those of a router or a member of a set must; drivers then send it back.
+cluster's time, as those of a router or a member of a set must; drivers then send it back. With
+`--sync FILE` an insert waits for the disk, as cheaply as can be: 400 bytes go over those of a file
+that is there, and are synced.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import struct
 import sys
+from itertools import cycle
+from pathlib import Path
 from typing import cast
 
 import bson
@@ -106,9 +111,35 @@ class NullProtocol(asyncio.Protocol):
         self._transport.write(_op_msg(request_id, body))
 
 
+class SyncingProtocol(NullProtocol):
+    """One connection, whose inserts wait for the disk."""
+
+    line, lines = b"x" * 400, 2500
+    places = cycle(range(0, len(line) * lines, len(line)))
+    descriptor = -1
+
+    @classmethod
+    def open(cls, path: Path) -> None:
+        """Make the file, in small pieces: Linux makes large folios of large ones, slow to sync."""
+        cls.descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        for _ in range(cls.lines):
+            os.write(cls.descriptor, cls.line)
+        os.fsync(cls.descriptor)
+
+    def _answer(self, data: bytes, start: int, request_id: int) -> None:
+        if data.startswith(b"insert\0", start + _BODY_START + 5):
+            os.pwrite(self.descriptor, self.line, next(self.places))
+            os.fdatasync(self.descriptor)
+        super()._answer(data, start, request_id)
+
+
 async def main(port: int) -> None:
+    protocol = NullProtocol
+    if "--sync" in sys.argv:
+        protocol = SyncingProtocol
+        protocol.open(Path(sys.argv[sys.argv.index("--sync") + 1]))
     loop = asyncio.get_running_loop()
-    server = await loop.create_server(NullProtocol, "127.0.0.1", port)
+    server = await loop.create_server(protocol, "127.0.0.1", port)
     print(server.sockets[0].getsockname()[1], flush=True)
     await server.serve_forever()
 

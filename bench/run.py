@@ -1,8 +1,8 @@
 """PSDB against a null server: what the server costs on top of the driver and the socket.
 
 The null server (`bench/null_server.py`) answers OP_MSG with canned replies on the same event
-loop library; it is the floor for a server in Python. Rounds of the two alternate, so that a
-noisy machine is noisy for both; each figure is the median of the rounds' means, and each ratio
+loop library; it is the floor for a server in Python. Short rounds of the two alternate, so that
+a noisy machine is noisy for both; each figure is the median of the rounds' means, and each ratio
 is between figures of the same run. Results: `bench/results.json` and a table on stdout.
 
 `--against PATH` compares this work tree with another one instead, say that of the last release, and
@@ -32,20 +32,24 @@ from sides import Side, timed  # noqa: E402
 
 from servers import Server  # noqa: E402
 
-ROUNDS = 15
+ROUNDS = 150
 SCAN_DOCUMENTS = 100_000
 MEMORY = Path("/dev/shm")
-GATES = {"ping": 1.15, "find_one": 1.3, "insert_5000": 4.0, "insert_in_memory": 1.6}
+GATES = {
+    "ping": "1.15", "find_one": "1.3", "insert_5000": "4", "insert_in_memory": "1.6",
+    "insert_one": "1.6 without the sync",
+}
 
 
-def start_null() -> tuple[subprocess.Popen[bytes], int]:
+def start_null(*flags: str) -> tuple[subprocess.Popen[bytes], int]:
     """Start the null server on a free port."""
     import socket
 
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
-    process = subprocess.Popen([sys.executable, str(ROOT / "bench/null_server.py"), str(port)])
+    program = str(ROOT / "bench/null_server.py")
+    process = subprocess.Popen([sys.executable, program, str(port), *flags])
     deadline = time.monotonic() + 10
     while time.monotonic() < deadline:
         try:
@@ -61,7 +65,7 @@ def measure(null: Side, psdb: Side, name: str, count: int, rounds: int) -> dict[
     """Alternate rounds of an operation on both sides."""
     figures: dict[str, list[float]] = {"null": [], "psdb": []}
     for side in (null, psdb):
-        timed(getattr(side, name), max(count // 4, 1))
+        timed(getattr(side, name), count)
     for _ in range(rounds):
         figures["null"].append(timed(getattr(null, name), count))
         figures["psdb"].append(timed(getattr(psdb, name), count))
@@ -69,10 +73,27 @@ def measure(null: Side, psdb: Side, name: str, count: int, rounds: int) -> dict[
     return {"null_us": null_us, "psdb_us": psdb_us, "ratio": psdb_us / null_us}
 
 
+def measure_on_disk(null: Side, psdb: Side, folder: Path, rounds: int) -> dict[str, float]:
+    """Time single inserts; a null server that syncs tells what of them is the disk's."""
+    process, port = start_null("--sync", str(folder / "null"))
+    try:
+        sides = null, Side(port), psdb
+        seen = [[timed(side.insert_one, 100) for side in sides] for _ in range(rounds)]
+    finally:
+        process.terminate()
+        process.wait()
+    null_us, syncing_us, psdb_us = map(statistics.median, zip(*seen, strict=True))
+    sync_us = syncing_us - null_us
+    return {
+        "null_us": null_us, "psdb_us": psdb_us, "ratio": psdb_us / null_us, "sync_us": sync_us,
+        "ratio_without_sync": (psdb_us - sync_us) / null_us,
+    }
+
+
 def measure_in_memory(null: Side, rounds: int) -> dict[str, float]:
     """Time single inserts into a server whose files are on a memory file system."""
     with tempfile.TemporaryDirectory(dir=MEMORY) as name, Server.up(Path(name, "data")) as server:
-        return measure(null, Side(server.port), "insert_one", 600, rounds)
+        return measure(null, Side(server.port), "insert_one", 100, rounds)
 
 
 def measure_scan(psdb: Side) -> dict[str, float]:
@@ -179,10 +200,10 @@ def main() -> None:
                 null, psdb = Side(null_port), Side(server.port)
                 psdb.fill()
                 for operation, count in (
-                    ("ping", 1500), ("find_one", 1000), ("insert_one", 600), ("insert_many", 5),
-                    ("insert_5000", 2),
+                    ("ping", 100), ("find_one", 100), ("insert_many", 1), ("insert_5000", 1),
                 ):
                     results[operation] = measure(null, psdb, operation, count, rounds)
+                results["insert_one"] = measure_on_disk(null, psdb, folder, rounds)
                 results["filtered_scan"] = measure_scan(psdb)
             if MEMORY.is_dir():
                 results["insert_in_memory"] = measure_in_memory(null, rounds)

@@ -49,16 +49,17 @@ microseconds a call. Reads are of 20,000 documents, of which 200 change between 
 sixteen clients are processes that find and insert. The null server tells cluster times here
 (`--times`).
 
-mongo-java-server has no log, no sessions and no cluster time, which spares the driver work too.
-Sixteen clients take most of both cores, so even the null server, which has sessions and does
-nothing, does not outrun it there.
+mongo-java-server has no log, no sessions and no cluster time, which spares the driver work too: in
+the last row PyMongo makes 369 calls a request for it, and 444 for PSDB or the null server
+(`cProfile`). Sixteen clients take most of both cores, so even the null server, which does nothing,
+does not outrun it there.
 """
 BULK: Final = """
 ## Bulk loads
 
 `.venv/bin/python bench/bulk.py c3f0074=TREE`: 30,000 documents of four fields. Microseconds a
-document that the client waits, and that all servers work; the last two rows are of a set of three
-and of two shards.
+document that the client waits, and that all servers work; members are of a set of three, and the
+migration is between two shards.
 """
 CORES: Final = """
 ## A second core
@@ -195,9 +196,12 @@ def _requests(results: Figures) -> str:
          f"{results[name]['ratio']:.1f}"]
         for name, title in OPERATIONS.items() if name in results
     ]
-    start, scan = results["start"], results["filtered_scan"]
+    start, scan, insert = results["start"], results["filtered_scan"], results["insert_one"]
     return REQUESTS + table("operation | null server | PSDB | ratio", rows) + (
-        f"\nThe disk's `fdatasync` alone takes {results['disk']['fdatasync_us']:.0f} µs.\n"
+        f"\nThe disk's `fdatasync` takes {results['disk']['fdatasync_us']:.0f} µs in a loop, and "
+        f"makes an insert into the null server {insert['sync_us']:.0f} µs longer\n(`--sync`). "
+        f"Less the latter, an insert on disk takes {insert['ratio_without_sync']:.2f} times the "
+        "null server's.\n"
         f"A filtered scan looks at {scan['documents_per_second']:,.0f} documents a second.\n"
         f"From the start of the process to the first answered ping it takes "
         f"{start['seconds']:.2f} s and {start['resident_mb']:.0f} MiB.\n"

@@ -45,7 +45,7 @@ from psdb_server.parsing import KnownBodies, parse
 from psdb_server.precedents import Lane, Precedent
 from psdb_server.road import Road
 from psdb_server.sessions import LogicalSessions
-from psdb_wire.connection import Connection, Handler, Stream
+from psdb_wire.connection import SENT, Connection, Handler, Stream
 from psdb_wire.frames import (
     BODY_AT,
     EXHAUST_ALLOWED,
@@ -234,10 +234,12 @@ class Node:
     def _pong(self, known: Precedent, _connection: Connection) -> bytes | None:
         if self.slow_ms <= 0 or self.logs_all or self.watches_requests:
             return None
-        if not self.sessions.renew(known.lsid):
+        if not (known.lsid is None or known.lsid in self.sessions.last_use):
             return None
+        known.send(self.success(known.request_id, b""))
+        self.sessions.renew(known.lsid)
         self.operations.counters.begun["ping"] += 1
-        return self.success(known.request_id, b"")
+        return SENT
 
     def success(self, request_id: int, elements: bytes) -> bytes:
         """Return the message that answers a request of a lane now."""

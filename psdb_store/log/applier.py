@@ -33,7 +33,7 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.lines import line_hash
 from psdb_store.log.record_effects import apply_effect, apply_inserts
-from psdb_store.log.segments import Position, entry_index, entry_term, is_catalogue
+from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalogue
 from psdb_store.records.catalogue import Catalogue, attach_index
 from psdb_store.records.sessions import SessionTable, read_runs
 from psdb_store.records.versions import TailEntry
@@ -134,7 +134,9 @@ class Applier:
             body = _parse(line)
             settle(min(body["commit"], self.applied.index))
             entry = self._apply(line, body)
-            self.applied = Position(body["index"], body["term"], line_hash(line))
+            # The journal has checked the chain: the next line tells this one's hash.
+            link = entry_previous(self._lines[0]) if self._lines else line_hash(line)
+            self.applied = Position(body["index"], body["term"], link)
             yield entry
 
     def _apply(self, line: bytes, body: dict[str, Any]) -> TailEntry:

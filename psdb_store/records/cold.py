@@ -44,7 +44,7 @@ _ROOM_BYTES_MAX: Final = 1024 * 1024
 
 def packed(numbers: list[int]) -> array[int]:
     """Return an array of numbers, in a third of the time that its constructor takes."""
-    return array("q", struct.pack(f"{len(numbers)}q", *numbers))
+    return array("q", struct.Struct(f"{len(numbers)}q").pack(*numbers))
 
 
 class Offsets:
