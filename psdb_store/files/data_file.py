@@ -197,6 +197,7 @@ class IdLine(msgspec.Struct, gc=False):
     o: _Identified = _Identified()
 
 
+parse_lines: Final = msgspec.json.Decoder(Line).decode_lines
 parse_ids: Final = msgspec.json.Decoder(IdLine).decode_lines
 
 
@@ -204,7 +205,7 @@ def line_parser(names: list[str] | None) -> Callable[[bytes], list[Line]]:
     """Return what parses a block; of documents it may leave out all but `_id` and these fields."""
     # msgspec refuses names with escapes, and passes over fields whose names are not ASCII.
     if names is None or not all(name.isascii() and name.isidentifier() for name in names):
-        return msgspec.json.Decoder(Line).decode_lines
+        return parse_lines
     fields = dict.fromkeys(["_id", EXACT, *names], Any)
     excerpt: Any = TypedDict("excerpt", fields, total=False)  # type: ignore[misc]
     line: Any = msgspec.defstruct("Line", [("o", excerpt, {})], bases=(Line,))

@@ -31,6 +31,13 @@ def is_sound(line: bytes) -> bool:
     return line[:PREFIX_BYTES] == b'{"c":"%08x",' % crc32(memoryview(line)[PREFIX_BYTES:])
 
 
+def are_sound(lines: list[bytes]) -> bool:
+    """Tell whether each of one or more lines `is_sound`."""
+    sums = b"".join([crc32(line[PREFIX_BYTES:]).to_bytes(4) for line in lines])
+    wanted = b'{"c":"%b",' % hexlify(sums, b" ", 4).replace(b" ", b'",{"c":"')
+    return wanted == b"".join([line[:PREFIX_BYTES] for line in lines])
+
+
 def line_hash(line: bytes) -> str:
     """Hash of a line (without its newline): 16 bytes of BLAKE2b in hex, a link of the chain."""
     digest = _EMPTY_DIGEST.copy()

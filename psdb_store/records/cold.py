@@ -16,16 +16,14 @@ from __future__ import annotations
 import struct
 from array import array
 from collections import deque
-from typing import Any, Final
-
-import orjson
+from typing import Final
 
 from psdb_base.bson_codec import encode_plain
 from psdb_base.errors import Code, MongoError
 from psdb_store.failures import StorageDamagedError
-from psdb_store.files.data_file import line_rid
+from psdb_store.files.data_file import line_rid, parse_lines
 from psdb_store.files.document_json import read_document
-from psdb_store.log.lines import is_sound
+from psdb_store.log.lines import are_sound, is_sound
 from psdb_store.records.record import ColdRecord, Record
 from psdb_world.ports import Disk, DiskFile
 
@@ -283,9 +281,10 @@ class Home:
             return
         if self._gone:
             raise MongoError(Code.QUERY_PLAN_KILLED, "collection dropped while it was read")
-        get = self.offsets.get
-        cold.sort(key=lambda record: get(record.rid))
-        places = [get(record.rid) for record in cold]
+        places = list(map(self.offsets.get, [record.rid for record in cold]))
+        if places != sorted(places):
+            cold.sort(key=lambda record: self.offsets.get(record.rid))
+            places.sort()
         start = 0
         while start < len(cold):
             end = start + 1
@@ -329,11 +328,15 @@ class Home:
 
     def _take(self, records: list[Record], lines: list[bytes]) -> None:
         """Give records their bytes, out of lines that are checked."""
-        for record, line in zip(records, lines, strict=True):
-            if not is_sound(line) or line_rid(line) != (record.rid, False):
-                raise self._damage(self.offsets.get(record.rid), "the line is damaged (checksum)")
-        text = b"[%b]" % b",".join(lines)
-        values: list[dict[str, Any]] = [one["o"] for one in orjson.loads(text)]
+        text = b"\n".join(lines)
+        parsed = parse_lines(text) if are_sound(lines) else []
+        if [one.rid for one in parsed] != [record.rid for record in records]:
+            wrong = next(
+                record for record, line in zip(records, lines, strict=True)
+                if not is_sound(line) or line_rid(line) != (record.rid, False)
+            )
+            raise self._damage(self.offsets.get(wrong.rid), "the line is damaged (checksum)")
+        values = [one.o for one in parsed]
         raws = encode_plain(values) if b'{"$' not in text else [
             read_document(value, line.count(b'{"$'))[0]
             for value, line in zip(values, lines, strict=True)

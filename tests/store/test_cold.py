@@ -101,6 +101,32 @@ def test_a_start_makes_no_record_before_it_is_asked_for():
     run(scenario, SimDisk())
 
 
+@pytest.mark.parametrize("saved", [False, True], ids=["from the log", "from the file"])
+def test_extreme_values_come_back_bit_for_bit(saved):
+    deep = 1
+    for _ in range(178):
+        deep = {"a": deep}
+    rng = random.Random(1)
+    doubles = [-0.0, 5e-324, 1e16, 1.7976931348623157e308, *(rng.random() for _ in range(200))]
+    values = [deep, doubles, -(2**31), "\0\u2028\U0010ffff", {"": {"\n": None}}, '{"$a']
+    rows = [{"_id": n, "v": value} for n, value in enumerate(values)]
+
+    async def write(world):
+        engine = await open_engine(world)
+        await put(engine, await engine.create_collection("db", "c", {}), *rows)
+        if saved:
+            await engine.close()
+
+    async def read(world):
+        engine = await open_engine(world, cache_bytes=0, eager_documents=0)
+        assert engine.cold.records == (len(rows) if saved else 0)
+        return [record.raw for record in engine.collection("db", "c").scan(None, 10)]
+
+    disk = SimDisk()
+    run(write, disk)
+    assert run(read, disk.copy()) == list(map(encode, rows))
+
+
 def test_lines_of_all_sizes_are_read_back_whole() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=0)
