@@ -59,6 +59,11 @@ def bulk_write(_cluster: Cluster, c: Any) -> Callable[[], Any]:
     return partial(c.database.client.bulk_write, inserts)
 
 
+def insert_hashed(_cluster: Cluster, c: Any) -> Callable[[], Any]:
+    c.database.client.admin.command("shardCollection", c.full_name, key={"_id": "hashed"})
+    return partial(c.insert_many, ROWS, ordered=False)
+
+
 def restore(cluster: Cluster, c: Any) -> Callable[[], Any]:
     path = cluster.dbpath.with_suffix(".bson")
     path.write_bytes(b"".join(map(bson.encode, ROWS)))
@@ -124,7 +129,7 @@ LOADS: dict[tuple[str, ...], dict[str, Load]] = {
     },
     ("--replset", "rs0", "--replicas", "3"): {"a member catches up": catch_up},
     ("--replset", "rs0", "--replicas", "3", "--oplogSize", "1"): {"initial sync": sync_files},
-    ("--shards", "2"): {"a migration": migrate},
+    ("--shards", "2"): {"`insert_many`, hashed": insert_hashed, "a migration": migrate},
 }
 
 

@@ -14,6 +14,8 @@ from hashlib import md5
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
+from bson.int64 import Int64
+from bson.objectid import ObjectId
 
 from psdb_base.bson_codec import encode, fields
 from psdb_base.errors import Code, MongoError
@@ -28,6 +30,8 @@ _NESTED: Final = (3, 4)
 _LONG_MIN: Final = -(1 << 63)
 _LONG_MAX: Final = (1 << 63) - 1
 _int32: Final = struct.Struct("<i").pack
+_seeded_number: Final = struct.Struct("<iiq").pack
+_seeded_object_id: Final = struct.Struct("<ii12s").pack
 _int64: Final = struct.Struct("<q")
 _double: Final = struct.Struct("<d")
 
@@ -37,6 +41,18 @@ def hash64(value: Any) -> int:
 
     Raises MongoError 10334 for one that fits no document.
     """
+    kind = type(value)
+    if (kind is int or kind is Int64) and _LONG_MIN <= value <= _LONG_MAX:
+        hashed = _seeded_number(0, _RANKS[18], value)
+    elif kind is ObjectId:
+        hashed = _seeded_object_id(0, _RANKS[7], value.binary)
+    else:
+        return _hash_encoded(value)
+    return int(_int64.unpack_from(md5(hashed, usedforsecurity=False).digest())[0])
+
+
+def _hash_encoded(value: Any) -> int:
+    """Hash any value by its BSON; `hash64` spares the commonest keys that."""
     raw = encode({"": None if value is MISSING else value})
     if len(raw) > DOCUMENT_INTERNAL_BYTES_MAX:
         raise MongoError(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -38,6 +39,30 @@ class SessionRecord(Struct, eq=False):
     own: list[Run]
     last_use: int
     earlier: SessionRecord | None = None
+    _span: tuple[float, float] | None = None
+
+    def results_about(self, low: float, high: float) -> dict[int, Document]:
+        """Return results by statement id: at least those from `low` to `high`.
+
+        A router may send one command as thousands, and each asks for ids behind all earlier ones.
+        That is answered without a look at those.
+        """
+        lowest, highest = self._find_span()
+        if high < lowest or highest < low:
+            return {}
+        return unpack_runs([run for run in self.runs if run[0] <= high and low <= run[1]])
+
+    def _find_span(self) -> tuple[float, float]:
+        """Return the lowest and the highest id, out of the records since one that knows its own."""
+        lowest, highest = inf, -inf
+        record: SessionRecord | None = self
+        while record is not None:
+            known = record._span  # noqa: SLF001 -- of the same chain
+            for first, last, *_ in [known] if known else record.own:
+                lowest, highest = min(lowest, first), max(highest, last)
+            record = None if known else record.earlier
+        self._span = lowest, highest
+        return self._span
 
     @property
     def runs(self) -> list[Run]:

@@ -16,8 +16,10 @@ and then goes to one of them, about that document.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from psdb_base import bson_codec
@@ -83,12 +85,10 @@ class WriteRun:
     async def all(self, writes: list[Write]) -> Result:
         """Run all statements."""
         self.size = max(self.size, len(writes))
-        pending = list(writes)
+        pending = deque(writes)
         while pending:
             try:
-                pending = await until_fresh(
-                    self.router.routing, self.ns, partial(self._round, pending)
-                )
+                await until_fresh(self.router.routing, self.ns, partial(self._round, pending))
             except MongoError as error:
                 if error.code not in STALE_CODES:
                     raise
@@ -100,42 +100,48 @@ class WriteRun:
         self.result.upserted.sort(key=lambda row: row["index"])
         return self.result
 
-    async def _round(self, pending: list[Write]) -> list[Write]:
-        """Run the next statements and return those left; raise when all were found stale."""
-        found = await self.router.routing.find(self.db, self.name, create=True)
-        left, stale = await self._some(found, pending)
-        if stale is not None and stale.code in STALE_CODES and len(left) == len(pending):
-            raise stale
-        return left
+    async def _round(self, pending: deque[Write]) -> None:
+        """Run the next statements and take those away that are done; raise when all were stale.
 
-    def _give_up(self, pending: list[Write], stale: MongoError) -> None:
+        There may be as many rounds as statements, so none looks at more than it sends.
+        """
+        found = await self.router.routing.find(self.db, self.name, create=True)
+        taken, again, stale = await self._some(found, pending)
+        if stale is not None and stale.code in STALE_CODES and len(again) == taken:
+            raise stale
+        for _ in range(taken):
+            pending.popleft()
+        pending.extendleft(reversed(again))
+
+    def _give_up(self, pending: deque[Write], stale: MongoError) -> None:
         """Fail the statements that are left: the command as a whole must not be run again."""
         error = MongoError(
             Code.QUERY_PLAN_KILLED,
             f"the routing of {self.ns} does not come to rest: {stale.message}",
         )
-        left = pending[:1] if self.ordered else pending
+        left = islice(pending, 1 if self.ordered else None)
         self.result.errors += [(write.index, error) for write in left]
 
     async def _some(
-        self, found: ChunkMap | Target, pending: list[Write]
-    ) -> tuple[list[Write], MongoError | None]:
-        """Run the next statements; return those left and what was stale."""
+        self, found: ChunkMap | Target, pending: deque[Write]
+    ) -> tuple[int, list[Write], MongoError | None]:
+        """Run the next statements; return how many, which go out again, and what was stale."""
         if pending[0].left is not None and isinstance(found, Target) and found.moved:
             found = found.moved  # it was unsharded in the middle of a write of many
         planned: dict[str, list[Write]] = {}
-        for at, write in enumerate(pending):
+        for write in pending:
             try:
                 shards = self._shards(found, write)
             except MongoError as error:
                 if planned:
                     break
                 self.result.errors.append((write.index, error))
-                return pending[at + 1 :], None
+                return 1, [], None
             if write.leaves or len(shards) != 1 or (write.multi and isinstance(found, ChunkMap)):
                 if planned:
                     break
-                return await self._alone(found, write, shards, pending[at + 1 :])
+                stale = await self._alone(found, write, shards)
+                return 1, [] if stale is None else [write], stale
             if self.ordered and planned and shards[0] not in planned:
                 break
             planned.setdefault(shards[0], []).append(write)
@@ -144,9 +150,8 @@ class WriteRun:
         )
         stale = next((error for _left, error in done if error is not None), None)
         again = {write.index for left, _error in done for write in left}
-        taken = {write.index for part in planned.values() for write in part}
-        left = [w for w in pending if w.index not in taken or w.index in again]
-        return left, stale
+        taken = sum(map(len, planned.values()))
+        return taken, [write for write in islice(pending, taken) if write.index in again], stale
 
     def _shards(self, found: ChunkMap | Target, write: Write) -> list[str]:
         """Return the shards a statement is for."""
@@ -296,13 +301,13 @@ class WriteRun:
     # -- several shards --------------------------------------------------------------------------
 
     async def _alone(
-        self, found: ChunkMap | Target, write: Write, shards: list[str], rest: list[Write]
-    ) -> tuple[list[Write], MongoError | None]:
-        """Run a statement that is not for exactly one shard."""
+        self, found: ChunkMap | Target, write: Write, shards: list[str]
+    ) -> MongoError | None:
+        """Run a statement that is not for exactly one shard; return why it goes out again."""
         try:
             if write.leaves:
                 await self._as_transaction(write)
-                return rest, None
+                return None
             assert isinstance(found, ChunkMap)
             if write.multi:
                 await self._multi(found, write, shards)
@@ -311,13 +316,13 @@ class WriteRun:
         except MongoError as error:
             write.leaves = would_leave(error)
             if write.leaves or self.router.routing.learn(error, self.ns):
-                return [write, *rest], error
+                return error
             if error.code in INTERRUPTION_CODES:
                 raise
             self.result.errors.append((write.index, error))
-            return rest, None
+            return None
         self.result.done.add(write.index)
-        return rest, None
+        return None
 
     async def _as_transaction(self, write: Write) -> None:
         """Run an update that gives its document to another shard."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count, repeat
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -88,9 +89,7 @@ def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
     raws = _raws(message, body, ARRAYS[kind])
     if raws is None:
         return None
-    return [
-        Write(index, kind, bson_codec.decode(raw), raw) for index, raw in enumerate(raws)
-    ]
+    return list(map(Write, count(), repeat(kind), bson_codec.decode_all(raws), raws))
 
 
 async def write_sharded(request: Request, found: ChunkMap) -> Any:

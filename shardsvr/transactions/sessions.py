@@ -210,7 +210,8 @@ class Transactions:
         """Tell whether the session's record says that a transaction was committed."""
         record = self._member.engine.sessions.get(lsid)
         return (
-            record is not None and record.txn_number == number and OUTCOME in record.statements
+            record is not None and record.txn_number == number
+            and OUTCOME in record.results_about(OUTCOME, OUTCOME)
         )
 
     def _unknown(self, lsid: SessionId, number: int) -> MongoError:

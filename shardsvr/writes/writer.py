@@ -14,6 +14,7 @@ decided once, where the command begins:
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 from typing import TypeAlias
 
 from bson.binary import Binary
@@ -104,7 +105,8 @@ class RetryableWriter(Writer):
                 f"txnNumber {known.txn_number} has already started on this session.",
             )
         if txn_number == known.txn_number:
-            self._history = known.statements
+            numbers = self._numbers or (0, inf)
+            self._history = known.results_about(min(numbers), max(numbers))
 
     def _number(self, index: int) -> int:
         """Return the statement id of the statement at `index`."""

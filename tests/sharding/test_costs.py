@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
-from bson import Int64
+from bson import Binary, Int64
 
 from psdb.cluster import LocalCluster
 from psdb_base import bson_codec
 from psdb_router.servers.shards import LocalShard
+from psdb_router.writes.statements import Write
+from psdb_store.records import sessions
 from psdb_store.records.record import Record
 from psdb_world.real import real_world
 
@@ -102,3 +105,41 @@ def test_costs_are_flat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     assert many["move"][0] < 60
     assert 0 < many["refresh"][1] < 3000
     assert 0 < many["look"][1] < 3000
+
+
+@pytest.mark.parametrize("kind", ["insert", "update"])
+def test_an_ordered_write_to_shards_by_turns_costs_each_statement_once(tmp_path, monkeypatch, kind):
+    """It goes out as one command for every two statements or so; a retry does it no second time."""
+    size, looked_at = 400, Counter()
+    unpack = sessions.unpack_runs
+
+    def unpack_runs(runs):
+        looked_at["results"] += len(runs)
+        return unpack(runs)
+
+    def getattribute(write, name):
+        looked_at["statements"] += name == "index"
+        return object.__getattribute__(write, name)
+
+    async def main():
+        cluster = LocalCluster(real_world(durable=False), {}, str(tmp_path), 2)
+        await cluster.start()
+        router = Meter(cluster).router
+        await router.command("admin", {"shardCollection": NS, "key": {"_id": "hashed"}})
+        command = {"insert": "b", "documents": [{"_id": n, "v": 1} for n in range(size)]}
+        if kind == "update":
+            await router.command("a", command)
+            rows = [{"q": {"_id": n}, "u": {"$inc": {"v": 1}}} for n in range(size)]
+            command = {"update": "b", "updates": rows}
+        command |= {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1)}
+        monkeypatch.setattr(sessions, "unpack_runs", unpack_runs)
+        monkeypatch.setattr(Write, "__getattribute__", getattribute, raising=False)
+        replies = [await router.command("a", command) for _ in range(2)]
+        wanted = {"count": "b", "query": {"v": 2 if kind == "update" else 1}}
+        replies.append(await router.command("a", wanted))
+        await cluster.stop()
+        return [(reply["n"], reply.get("writeErrors")) for reply in replies]
+
+    assert asyncio.run(main()) == [(size, None)] * 3
+    assert 0 < looked_at["results"] <= size
+    assert 0 < looked_at["statements"] <= 20 * size

@@ -1,0 +1,14 @@
+"""The hash of shard keys: its short ways give what the general one gives."""
+
+from bson import Int64, ObjectId
+from hypothesis import given
+from hypothesis import strategies as st
+
+from psdb_base import shard_hash
+
+LONGS = st.integers(-(2**63), 2**63 - 1)
+
+
+@given(LONGS | LONGS.map(Int64) | st.binary(min_size=12, max_size=12).map(ObjectId))
+def test_the_commonest_keys_hash_as_their_bson_does(value):
+    assert shard_hash.hash64(value) == shard_hash._hash_encoded(value)
