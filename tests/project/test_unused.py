@@ -25,6 +25,8 @@ KEPT = {
     "version_string",
     # Lines for developers, which no component writes yet; its verbosity can be set.
     "debug",
+    # It is there for the room that it takes.
+    "_padding",
     # ssl reads these.
     "check_hostname", "verify_flags",
     # A login will.
