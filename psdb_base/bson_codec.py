@@ -148,9 +148,9 @@ def decode_all(raws: list[bytes]) -> list[Document]:
 def decode_at_once(raws: list[bytes]) -> list[Document] | None:
     """Decode several documents by the C codec alone; None unless that gives their bytes back."""
     joined = b"".join(raws) if len(raws) > 1 else b""
-    if not joined or b"$ref\0" in joined:
+    if not joined or b"$ref\0" in joined or not _are_shallow(raws, NESTING_MESSAGE_MAX):
         return None
-    return _decode_joined(raws, joined, NESTING_MESSAGE_MAX)
+    return _decode_joined(raws, joined)
 
 
 def decode_many(
@@ -161,25 +161,30 @@ def decode_many(
     Such a one is malformed, too deep, not given back exactly, or has a name that begins with `$`.
     `decoded` is what `decode_at_once` has made of them, if it has.
     """
-    docs = _decode_joined(raws, joined, depth_max, decoded)
+    if not _are_shallow(raws, depth_max):
+        return None
+    docs = _decode_joined(raws, joined) if decoded is None else decoded
     if docs is None or b"$" not in joined:
         return docs
     return None if any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))) else docs
 
 
-def _decode_joined(
-    raws: list[bytes], joined: bytes, depth_max: int, decoded: list[Document] | None = None
-) -> list[Document] | None:
+def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
     try:
         if max(map(len, raws), default=0) > NESTED_LEVEL_BYTES_MIN * depth_max:
             for raw in raws:
                 if len(raw) > NESTED_LEVEL_BYTES_MIN * depth_max:
                     check_depth(raw, depth_max)
-        if decoded is not None:
-            return decoded
+    except (MongoError, *_CANNOT):
+        return False
+    return True
+
+
+def _decode_joined(raws: list[bytes], joined: bytes) -> list[Document] | None:
+    try:
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
         again = _c_encode({"": docs}, False, OPTIONS, False)
-    except (MongoError, InvalidBSON, *_CANNOT):
+    except (InvalidBSON, *_CANNOT):
         return None
     return docs if again[6:-1] == array_of(raws) else None
 

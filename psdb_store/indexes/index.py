@@ -238,8 +238,8 @@ class Index:
         That is the `low` of the next call.
         """
         found = list(islice(self._ordered().irange(low, high, (True, False)), limit))
-        tails = b"".join([entry[-_RID_BYTES:] for entry in found])
-        return list(struct.unpack(f">{len(found)}Q", tails)), found[-1] + b"\0" if found else high
+        rids = [int.from_bytes(entry[-_RID_BYTES:], "big") for entry in found]
+        return rids, found[-1] + b"\0" if found else high
 
     def count(self, low: bytes, high: bytes) -> int:
         """Count the entries at or above `low` and below `high`, both prefixes of keys."""

@@ -251,12 +251,13 @@ def note_session(state: ShardingState, row: Document) -> None:
     known = engine.sessions.get(lsid)
     if known is not None and known.txn_number > number:
         return
-    have = known.statements if known is not None and known.txn_number == number else {}
     news = {
         statement: run["result"]
         for run in row["statements"] for statement in range(run["first"], run["last"] + 1)
-        if statement not in have
     }
+    if news and known is not None and known.txn_number == number:
+        for statement in known.results_about(min(news), max(news)):
+            news.pop(statement, None)
     if not news:
         return
     with engine.unit("migration") as unit:
