@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
-import tracemalloc
+import sys
 
 import pytest
 from sortedcontainers import SortedSet
@@ -62,14 +63,23 @@ def test_runs_give_all_back_in_order(small, count, order):
     assert all(0 < len(piece) <= 5 for piece in pieces)
 
 
-def test_an_entry_takes_little_more_than_its_bytes(monkeypatch):
-    monkeypatch.setattr(entries, "OPEN_LEAVES", 4)
+def bytes_held(root):
+    """Add up what an object leads to; `tracemalloc` would count the work of other threads, too."""
+    sizes, waiting = {}, [root]
+    while waiting:
+        one = waiting.pop()
+        if id(one) not in sizes and not isinstance(one, type):
+            sizes[id(one)] = sys.getsizeof(one)
+            waiting += gc.get_referents(one)
+    return sum(sizes.values())
+
+
+@pytest.mark.parametrize(("open_leaves", "low", "high"), [(4, 18, 30), (5000, 50, 70)])
+def test_an_entry_takes_little_more_than_its_bytes_once_packed(monkeypatch, open_leaves, low, high):
+    monkeypatch.setattr(entries, "OPEN_LEAVES", open_leaves)
     rng, ours = random.Random(1), Entries([])
-    tracemalloc.start()
     ours.update(rng.randbytes(18) for _ in range(5000))
-    taken, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-    assert taken / ours.count < 30
+    assert low < bytes_held(ours) / ours.count < high
 
 
 @pytest.mark.parametrize("seed", range(30))
