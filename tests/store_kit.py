@@ -10,10 +10,12 @@ from typing import Any, TypeVar
 from logs import ListLog
 from psdb_base.bson_codec import decode, encode
 from psdb_base.order import key
+from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.engine import Engine, StoreOptions
 from psdb_store.indexes.builds import check_index
 from psdb_store.records.collection import Collection
+from psdb_store.records.sessions import unpack_runs
 from psdb_world.ports import Random, World
 from simdisk import SimDisk
 
@@ -79,7 +81,14 @@ def run(scenario: Callable[[World], Coroutine[Any, Any, T]], disk: SimDisk, seed
     finally:
         for task in asyncio.all_tasks(loop):
             task.cancel()
+        loop.set_exception_handler(_tell_unless_abandoned)
         loop.close()
+
+
+def _tell_unless_abandoned(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Tasks get no turn after their scenario, as in a killed process: they might write."""
+    if context["message"] != "Task was destroyed but it is pending!":
+        loop.default_exception_handler(context)
 
 
 async def open_engine(world: World, **options: Any) -> Engine:
@@ -105,6 +114,12 @@ def by_id(c: Collection, value: Any) -> Document | None:
 
 
 State = dict[str, dict[str, Any]]
+
+
+def results_of(engine: Engine) -> dict[SessionId, tuple[int, dict[int, Document]]]:
+    """Return each session's latest transaction number, and its results by statement."""
+    records = engine.sessions.snapshot()
+    return {lsid: (one.txn_number, unpack_runs(one.runs)) for lsid, one in records.items()}
 
 
 def state_of(engine: Engine) -> State:

@@ -80,11 +80,6 @@ class SessionRecord(Struct, eq=False):
             self.own, self.earlier = joined, None
         return self.own
 
-    @property
-    def statements(self) -> dict[int, Document]:
-        """Result by statement id, made anew each time."""
-        return unpack_runs(self.runs)
-
 
 class SessionTable:
     """Session records by session id."""

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,9 +17,12 @@ from psdb.cluster import LocalCluster
 from psdb_base import bson_codec
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import Write
+from psdb_shardsvr.sharding.recipient import note_session
 from psdb_store.records import sessions
 from psdb_store.records.record import Record
 from psdb_world.real import real_world
+from simdisk import SimDisk
+from store_kit import open_engine, results_of, run
 
 NS = "a.b"
 
@@ -143,3 +147,26 @@ def test_an_ordered_write_to_shards_by_turns_costs_each_statement_once(tmp_path,
     assert asyncio.run(main()) == [(size, None)] * 3
     assert 0 < looked_at["results"] <= size
     assert 0 < looked_at["statements"] <= 20 * size
+
+
+def test_a_recipient_looks_only_at_the_results_that_it_is_brought(monkeypatch):
+    """A donor tells of a session once for each of its entries, and may tell of one twice."""
+    size, lsid, looked_at = 300, {"id": Binary(bytes(16), 4)}, []
+    unpack = sessions.unpack_runs
+
+    def unpack_runs(runs):
+        looked_at.extend(runs)
+        return unpack(runs)
+
+    async def scenario(world):
+        engine = await open_engine(world)
+        state, start = SimpleNamespace(member=SimpleNamespace(engine=engine)), engine.log_end
+        monkeypatch.setattr(sessions, "unpack_runs", unpack_runs)
+        for n in [*range(size), 7]:
+            done = {"first": n, "last": n, "result": {"n": n}}
+            note_session(state, {"lsid": lsid, "txnNumber": 1, "statements": [done]})
+        monkeypatch.undo()
+        return engine.log_end - start, list(results_of(engine).values())
+
+    assert run(scenario, SimDisk()) == (size, [(1, {n: {"n": n} for n in range(size)})])
+    assert len(looked_at) == 1

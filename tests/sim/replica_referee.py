@@ -25,6 +25,7 @@ from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
 from psdb_store.log.lines import is_sound, line_hash
 from psdb_store.log.segments import Position, entry_index, entry_term
+from psdb_store.records.sessions import unpack_runs
 from psdb_store.state_machine import StateMachine
 from sim.loop import OWNER
 from sim.workload import Violation
@@ -151,7 +152,7 @@ class Referee:
                 if at <= index and entry in (log.get(at), self.committed.get(at))
             ]
             record = state.sessions.get(lsid)
-            known = None if record is None else (record.txn_number, frozenset(record.statements))
+            known = record and (record.txn_number, frozenset(unpack_runs(record.runs)))
             number = max((number for number, _ in left), default=0)
             ids = frozenset[int]().union(*(ids for one, ids in left if one == number))
             if known != ((number, ids) if left else None):

@@ -14,7 +14,7 @@ from psdb_store.engine import Engine
 from psdb_store.log.lines import PREFIX_BYTES, seal
 from psdb_world.ports import World
 from simdisk import SimDisk
-from store_kit import check_consistent, open_engine, put, run, state_of
+from store_kit import check_consistent, open_engine, put, results_of, run, state_of
 from store_workload import INDEXES, Workload
 
 
@@ -57,11 +57,7 @@ def test_a_follower_has_the_leaders_state_at_every_commit(seed: int) -> None:
         assert state_of(follower) == state_of(leader)
         assert follower.journal.end == leader.journal.end
         assert follower.state.last_time == leader.state.last_time
-        sessions = [
-            {lsid: (r.txn_number, r.statements) for lsid, r in one.sessions.snapshot().items()}
-            for one in (leader, follower)
-        ]
-        assert sessions[0] == sessions[1]
+        assert results_of(follower) == results_of(leader)
         check_consistent(follower)
 
     run(main, SimDisk(seed))

@@ -17,9 +17,20 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.engine import Engine, StoreOptions
 from psdb_store.log.segment_reader import SegmentReader
+from psdb_store.records.sessions import unpack_runs
 from psdb_world.ports import World
 from simdisk import SimDisk
-from store_kit import DBPATH, by_id, check_consistent, check_lines, open_engine, put, run, state_of
+from store_kit import (
+    DBPATH,
+    by_id,
+    check_consistent,
+    check_lines,
+    open_engine,
+    put,
+    results_of,
+    run,
+    state_of,
+)
 
 
 async def _reopen(engine: Engine, **options: Any) -> Engine:
@@ -137,7 +148,7 @@ def test_an_empty_unit_appends_nothing() -> None:
         with engine.unit() as unit:
             unit.statement(0, {"n": 0})
             assert unit.commit(SessionId(b"s" * 16), 1) == end + 1
-        assert engine.sessions.get(SessionId(b"s" * 16)).statements == {0: {"n": 0}}
+        assert unpack_runs(engine.sessions.get(SessionId(b"s" * 16)).runs) == {0: {"n": 0}}
 
     scenario(body)
 
@@ -401,8 +412,7 @@ def test_sessions_are_restored_from_log_and_manifest() -> None:
         disk = engine.world.disk.copy()  # type: ignore[attr-defined]
         world = World(engine.world.clock, engine.world.random, disk, None, engine.world.log)  # type: ignore[arg-type]
         for store in (engine, await open_engine(world), await _reopen(engine)):
-            found = store.sessions.snapshot()
-            assert {s: (r.txn_number, r.statements) for s, r in found.items()} == wanted
+            assert results_of(store) == wanted
         await store.forget_sessions([one, SessionId(b"unknown" + bytes(9))])
         store = await _reopen(store)
         assert list(store.sessions.snapshot()) == [two]

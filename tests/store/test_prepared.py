@@ -17,6 +17,7 @@ from psdb_base.values import Document
 from psdb_store.engine import Engine
 from psdb_store.files.snapshot import Incoming, pin
 from psdb_store.records.collection import Collection
+from psdb_store.records.sessions import unpack_runs
 from psdb_store.transactions.claims import ClaimedError
 from psdb_store.transactions.prepared import Prepared
 from psdb_store.transactions.transaction import Transaction
@@ -100,7 +101,7 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
         ]
         record = engine.sessions.get(SESSION)
         assert record is not None
-        assert record.statements == {-1: {"committed": True}}
+        assert unpack_runs(record.runs) == {-1: {"committed": True}}
         assert c.claims is None
         check_consistent(engine)
         await engine.close()

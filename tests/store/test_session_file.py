@@ -10,9 +10,10 @@ import pytest
 from psdb_base.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.log.lines import seal
+from psdb_store.records.sessions import unpack_runs
 from psdb_world.ports import World
 from simdisk import SimDisk
-from store_kit import DBPATH, open_engine, run, state_of
+from store_kit import DBPATH, open_engine, results_of, run, state_of
 
 
 def _write(engine: Engine, lsid: SessionId, number: int, *results: dict[str, Any]) -> None:
@@ -109,7 +110,7 @@ def test_neighbours_with_one_result_take_one_place() -> None:
         record = engine.sessions.get(SessionId(b"s" * 16))
         assert record is not None
         assert [(first, last) for first, last, _ in record.runs] == [(0, 4999)]
-        assert record.statements == {number: {"n": 1} for number in range(5000)}
+        assert unpack_runs(record.runs) == {number: {"n": 1} for number in range(5000)}
         await engine.close()
 
     run(body, SimDisk())
@@ -187,7 +188,7 @@ def test_sessions_with_one_uuid_are_told_apart_by_user_and_write() -> None:
         for save in (False, True):  # from the log's lines, then from the file's
             await engine.close(save=save)
             engine = await open_engine(world)
-            found = {lsid: one.statements for lsid, one in engine.sessions.snapshot().items()}
+            found = {lsid: results for lsid, (_, results) in results_of(engine).items()}
             assert found == {lsid: {0: {"n": ids.index(lsid)}} for lsid in known}
         await engine.close()
 

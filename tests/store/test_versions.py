@@ -20,7 +20,7 @@ from psdb_store.records.view import View
 from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
 from simdisk import SimDisk
-from store_kit import check_consistent, open_engine, put, run, state_of
+from store_kit import check_consistent, open_engine, put, results_of, run, state_of
 
 
 def seen(view: View, c: Collection) -> dict[int, bytes]:
@@ -235,10 +235,7 @@ def test_undo_gives_the_state_at_the_commit_point(seed: int) -> None:
 
         def note() -> None:
             states[engine.log_end] = state_of(engine)
-            sessions[engine.log_end] = {
-                lsid: (record.txn_number, dict(record.statements))
-                for lsid, record in engine.sessions.snapshot().items()
-            }
+            sessions[engine.log_end] = results_of(engine)
 
         note()
         for _ in range(12):
@@ -258,7 +255,7 @@ def test_undo_gives_the_state_at_the_commit_point(seed: int) -> None:
             await engine.raft_log.truncate_to(target)
             assert engine.log_end == target
             assert state_of(engine) == states[target]
-            found = {s: (r.txn_number, r.statements) for s, r in engine.sessions.snapshot().items()}
+            found = results_of(engine)
             assert found == sessions[target]
             engine.raft_log.advance_commit(target)
             outcomes = await asyncio.gather(*waiting, return_exceptions=True)
