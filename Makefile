@@ -7,11 +7,12 @@ STAMP := $(VENV)/.installed
 # The tests start hundreds of processes; without these files each compiles all its modules anew.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run test lint bench bench-scale soak compat docs lock clean
+.PHONY: help install run test test-all lint bench bench-scale soak compat docs lock clean
 
 help:
 	@echo "make run      start PSDB on mongodb://127.0.0.1:27017, with a dashboard (installs into .venv first)"
-	@echo "make test     run the tests"
+	@echo "make test     run the tests, with a slice of the long ones"
+	@echo "make test-all run the tests with all their seeds, examples and recorded cases"
 	@echo "make lint     check the code (ruff, mypy)"
 	@echo "make bench    measure against a null server, write bench/results.json;"
 	@echo "              with AGAINST=PATH against another work tree instead"
@@ -42,6 +43,9 @@ run: install
 test: install
 	@bash tests/tools.sh
 	$(BIN)/python -m pytest -q --numprocesses 2 --dist loadfile --no-loadscope-reorder
+
+test-all:
+	PSDB_WHOLE=1 $(MAKE) test
 
 lint: install
 	$(BIN)/ruff check .

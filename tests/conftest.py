@@ -12,12 +12,13 @@ from hypothesis import HealthCheck, settings
 
 from server_bugs import LOGS
 from servers import Server
+from slices import WHOLE, examples
 
 # A busy machine makes an example slow, and drawing one; neither says anything of the code. The same
 # examples each time: what `make test` says of a change is about the change. The soak draws others.
 settings.register_profile(
     "psdb", parent=settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow],
-    derandomize="PSDB_RANDOM" not in os.environ,
+    max_examples=examples(100), derandomize="PSDB_RANDOM" not in os.environ,
 )
 settings.load_profile("psdb")
 
@@ -29,8 +30,15 @@ LONG_FOLDERS = (
 """Where files take long; most of them wait for other processes more than they work."""
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Put long files first: one that begins last keeps its worker busy when all others are done."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Leave out what is no part of a slice, and put long files first.
+
+    One that begins last keeps its worker busy when all others are done.
+    """
+    if not WHOLE:
+        left_out = [item for item in items if item.get_closest_marker("long")]
+        config.hook.pytest_deselected(items=left_out)
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
     ranks = {name: rank for rank, name in enumerate(LONG_FOLDERS)}
     items.sort(key=lambda item: ranks.get(item.path.parent.name, len(ranks)))
 

@@ -61,7 +61,7 @@ def python(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
     paths = f"{ROOT / 'tests'}{os.pathsep}{ROOT / 'src'}"
     return subprocess.run(
         [sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True,
-        env={**os.environ, "PYTHONPATH": paths, "PSDB_RANDOM": "1", **env},
+        env={**os.environ, "PYTHONPATH": paths, "PSDB_RANDOM": "1", "PSDB_WHOLE": "1", **env},
     )
 
 
@@ -216,6 +216,11 @@ def sharded_spec(_first: int, count: int) -> Outcome:
     return pytest("runs", count, "tests/spec/test_sharded_spec.py", PSDB_SPEC_SHARDED="all")
 
 
+def all_tests(_first: int, count: int) -> Outcome:
+    """Run what `make test-all` runs, with examples drawn anew."""
+    return pytest("runs", count, "--numprocesses=2", "--dist=loadfile", "--no-loadscope-reorder")
+
+
 def marked(_first: int, count: int) -> Outcome:
     """Run the tests that only a soak runs: planted faults, laws over many examples."""
     return pytest(
@@ -225,6 +230,7 @@ def marked(_first: int, count: int) -> Outcome:
 
 
 PARTS: dict[str, Part] = {
+    "all-tests": Part("runs", 1, 1, all_tests),
     "balanced": Part("runs", 10, 2, balanced),
     "changes": Part("seconds", 120, 60, changes),
     "crash-points": Part("crash points", 10_000, 2500, crash_points),

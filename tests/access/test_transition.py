@@ -13,6 +13,7 @@ from psdb.key_file import write_key
 from replication_kit import Replicas, until
 
 
+@pytest.mark.long
 def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
     key = tmp_path / "key"
     write_key(key, os.urandom)

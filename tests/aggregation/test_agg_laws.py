@@ -14,6 +14,7 @@ from agg_kit import Case, compile_case, cut, encoded, make_world, run_case, run_
 from psdb_base.errors import MongoError
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
+from slices import examples
 
 Doc = dict[str, Any]
 
@@ -170,19 +171,19 @@ def check_spill(docs: list[Doc], pipeline: list[Doc]) -> None:
 
 
 @given(DOCS, PIPELINES)
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 def test_the_optimiser_changes_no_result(docs: list[Doc], pipeline: list[Doc]) -> None:
     check_optimizer(docs, pipeline)
 
 
 @given(DOCS, PIPELINES, st.integers(1, 4))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 def test_shards_give_the_same(docs: list[Doc], pipeline: list[Doc], parts: int) -> None:
     check_split(docs, pipeline, parts)
 
 
 @given(DOCS, st.lists(st.one_of(PER_DOCUMENT, SORT, group(UNORDERED)), min_size=1, max_size=4))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 def test_spilling_changes_no_result(docs: list[Doc], pipeline: list[Doc]) -> None:
     check_spill(docs, pipeline)
 
@@ -193,7 +194,7 @@ def test_spilling_changes_no_result(docs: list[Doc], pipeline: list[Doc]) -> Non
     st.one_of(group(UNORDERED), SORT, st.just({"$match": {}})),
     st.data(),
 )
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_any_distribution_gives_the_same_documents(
     docs: list[Doc], before: list[Doc], last: Doc, data: st.DataObject
 ) -> None:
@@ -266,7 +267,7 @@ def check_wild(name: str, spec: Any, docs: list[Doc]) -> None:
 
 
 @given(NAMES, WILD, DOCS)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 def test_wild_specifications(name: str, spec: Any, docs: list[Doc]) -> None:
     check_wild(name, spec, docs)
 

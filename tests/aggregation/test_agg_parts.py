@@ -25,6 +25,7 @@ from psdb_query.context import CompileContext
 from psdb_query.sorting import TopK, compile_sort, key_values
 from psdb_query.stages.table import STAGES
 from psdb_query.windows.table import FUNCTIONS
+from slices import examples
 from strategies import bson_values
 
 Doc = dict[str, Any]
@@ -53,7 +54,7 @@ def test_tables_are_sorted() -> None:
     ),
     st.dictionaries(st.sampled_from("ab"), st.sampled_from([1, -1]), min_size=1),
 )
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_sort_is_the_order_of_keys(docs: list[Doc], spec: Doc) -> None:
     sorter = compile_sort(spec, CTX)
     try:
@@ -72,7 +73,7 @@ def test_sort_is_the_order_of_keys(docs: list[Doc], spec: Doc) -> None:
 
 
 @given(st.lists(bson_values(), max_size=8), st.sampled_from([1, -1]))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_sort_of_scalars_is_compare(values: list[Any], direction: int) -> None:
     docs = [{"v": value} for value in values if type(value) is not list]
     compare = functools.cmp_to_key(lambda a, b: direction * order.compare(a["v"], b["v"]))
@@ -119,7 +120,7 @@ def test_key_values(doc: Doc, paths: list[str], expected: list[tuple[Any, ...]])
 
 @given(bson_values(), bson_values())
 @example("x", Symbol("x"))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 def test_keys_are_equal_when_values_are(left: Any, right: Any) -> None:
     assert (key_of(left) == key_of(right)) == order.equal(left, right)
     if order.equal(left, right):
@@ -127,7 +128,7 @@ def test_keys_are_equal_when_values_are(left: Any, right: Any) -> None:
 
 
 @given(st.lists(NUMBERS, max_size=20), st.integers(0, 20))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 def test_sums_do_not_depend_on_how_they_are_cut(values: list[Any], at: int) -> None:
     whole, left, right = Total(), Total(), Total()
     for value in values:
@@ -145,7 +146,7 @@ def test_sums_do_not_depend_on_how_they_are_cut(values: list[Any], at: int) -> N
 
 
 @given(st.lists(st.floats(-1e300, 1e300), max_size=200))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_sums_of_doubles_are_rounded_once(values: list[float]) -> None:
     docs = [{"v": value} for value in values]
     if not docs:
@@ -183,7 +184,7 @@ _STATES = {
     st.integers(-4, 4),
     st.integers(0, 5),
 )
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 def test_windows_are_what_their_documents_give(
     name: str, values: list[Any], lower: int, width: int
 ) -> None:

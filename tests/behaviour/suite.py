@@ -6,7 +6,6 @@ variable `PSDB_BEHAVIOUR` names, else in `../shared/behaviour` beside the reposi
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import zlib
 from collections.abc import Callable
@@ -45,11 +44,10 @@ def _beside() -> Path:
 
 def load_runner(cases: Path) -> ModuleType:
     """Import the runner that lies beside the cases: it knows how they are read and judged."""
-    spec = importlib.util.spec_from_file_location("behaviour_runner", cases / "run.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+    module = ModuleType("behaviour_runner")
+    module.__file__ = str(cases / "run.py")
+    # An import would leave bytecode in a folder that is not ours.
+    exec(compile((cases / "run.py").read_bytes(), module.__file__, "exec"), vars(module))
     return module
 
 
@@ -65,11 +63,13 @@ TARGETS: dict[str, tuple[Callable[[], AbstractContextManager[Target]], Callable[
 """By the prefix of their cases in the list of known differences: the server, and what it gets."""
 
 
-def run(cases: Path, target: str, only: str = "", *, later: bool = False) -> Results:
-    """Run the cases whose ids match against a fresh server."""
+def run(
+    cases: Path, target: str, only: str = "", *, later: bool = False, each: int = 1
+) -> Results:
+    """Run the cases whose ids match against a fresh server, one in `each` of them."""
     runner = load_runner(cases)
     start, chosen = TARGETS[target]
-    lines = [line for line in runner.load(cases / "given", only, later) if chosen(line)]
+    lines = [line for line in runner.load(cases / "given", only, later) if chosen(line)][::each]
     alone = [line for line in lines if '"alone":true' in line]
     together = [line for line in lines if '"alone":true' not in line]
     with start() as server:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from behaviour import known, suite
+from slices import size
 
 CASES = suite.folder()
 SECONDS_MAX = 600
@@ -23,8 +24,8 @@ pytestmark = [
 def test_answers_are_mongodbs(target: str) -> None:
     assert CASES is not None
     reasons = known.load()
-    results = suite.run(CASES, target)
-    assert len(results) > 1000
+    results = suite.run(CASES, target, each=size(4, 1))
+    assert len(results) > size(500, 1000)
     new = {case: wrong for case, wrong in results.items() if wrong and case not in reasons}
     assert not new, "\n".join(f"{case}: {wrong[:300]}" for case, wrong in list(new.items())[:40])
     mended = [case for case in reasons if results.get(case) == ""]

@@ -126,6 +126,7 @@ def test_nothing_is_kept_of_what_was_dropped(tmp_path: Path) -> None:
             assert {place: n for place, n in found["kept"].items() if place not in BOUNDED} == {}
 
 
+@pytest.mark.long
 def test_memory_does_not_grow_with_what_was_done(fresh_server: Server) -> None:
     """The rounds of `bench/memory.py`, with smaller messages."""
     with Visitors(fresh_server.uri) as visitors:

@@ -70,18 +70,20 @@ def test_shell_helpers(server: Server) -> None:
     mongosh(server, "db.dropDatabase(); db.shown.insertOne({a: 1})", db="helpers")
     assert "helpers" in mongosh(server, "show dbs", db="helpers")
     assert mongosh(server, "show collections", db="helpers").strip() == "shown"
-    stats = mongosh(server, "db.stats()", db="helpers")
-    assert "objects" in stats
-    plan = mongosh(server, "db.shown.explain().find({a: 1})", db="helpers")
-    assert "SINGLE_SHARD" in plan
-    assert "COLLSCAN" in plan
-    assert "count" in mongosh(server, "db.shown.stats()", db="helpers")
-    assert "PSDB" in mongosh(server, "db.version() + ' PSDB'", db="helpers")
-    assert "ok" in mongosh(server, "db.hello()", db="helpers")
-    assert "uptime" in mongosh(server, "db.serverStatus()", db="helpers")
-    assert "isdbgrid" in mongosh(server, "db.hello().msg", db="helpers")
-    assert "inprog" in mongosh(server, "db.currentOp()", db="helpers")
-    assert mongosh(server, "db.adminCommand('listShards').shards.length").strip() == "1"
+    script = """
+    const plan = db.shown.explain().find({a: 1}).finish().queryPlanner.winningPlan;
+    print(JSON.stringify({
+      objects: Number(db.stats().objects), count: Number(db.shown.stats().count),
+      stages: [plan.stage, plan.shards[0].winningPlan.stage], version: db.version(),
+      hello: [db.hello().ok, db.hello().msg], up: db.serverStatus().uptime >= 0,
+      operations: Array.isArray(db.currentOp().inprog),
+      shards: db.adminCommand('listShards').shards.length,
+    }));
+    """
+    assert json.loads(mongosh(server, script, db="helpers").strip().splitlines()[-1]) == {
+        "objects": 1, "count": 1, "stages": ["SINGLE_SHARD", "COLLSCAN"], "version": "8.2.0",
+        "hello": [1, "isdbgrid"], "up": True, "operations": True, "shards": 1,
+    }
 
 
 def test_interactive_start(server: Server) -> None:

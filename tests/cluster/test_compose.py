@@ -114,6 +114,7 @@ def primary_of(network: Network, *names: str) -> Service:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> None:
     # Initialisation is idempotent.
     network["init"].run()
@@ -157,6 +158,7 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None:
     added = [
         network.declare(name, spec) for name, spec in read_compose(THIRD).items()
@@ -177,6 +179,7 @@ def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None
 
 @pytest.mark.slow
 @pytest.mark.timeout(120)
+@pytest.mark.long
 def test_mongosh_sees_the_shards(network: Network) -> None:
     import subprocess
 

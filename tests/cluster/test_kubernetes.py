@@ -73,6 +73,7 @@ def network(tmp_path: Any) -> Iterator[Network]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_a_ready_router_has_a_cluster_behind_it(network: Network) -> None:
     for service in network.daemons():
         service.start()

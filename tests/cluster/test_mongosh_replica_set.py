@@ -66,6 +66,7 @@ def test_rs_helpers_that_print(replica_set: Cluster) -> None:
     assert "source: 127.0.0.1:" in text
 
 
+@pytest.mark.long
 def test_step_down_and_freeze(replica_set: Cluster) -> None:
     members = replica_set.addresses("rs0")
     wait_until("all serve", lambda: replica_set.all_serve(members))
@@ -82,6 +83,7 @@ def test_step_down_and_freeze(replica_set: Cluster) -> None:
     wait_until("all serve", lambda: replica_set.all_serve(members))
 
 
+@pytest.mark.long
 def test_add_and_remove(replica_set: Cluster, tmp_path: Path) -> None:
     path = tmp_path / "fourth"
     key = replica_set.dbpath / "cluster.key"

@@ -17,6 +17,7 @@ ROUNDS = int(os.environ.get("PSDB_FAILOVER_ROUNDS", "3"))
 
 
 @pytest.mark.timeout(60 + 30 * ROUNDS)
+@pytest.mark.long
 def test_writers_over_failovers(tmp_path: Path) -> None:
     first = int(os.environ.get("PSDB_FAILOVER_FIRST", "0"))
     kinds = [list(FAULTS)[(first + number) % len(FAULTS)] for number in range(ROUNDS)]

@@ -33,6 +33,7 @@ RECOVERY_SECONDS_MAX = 12
 
 
 @pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
+@pytest.mark.long
 def test_a_request_into_silence_ends_within_seconds(tmp_path: Path) -> None:
     async def ask(address: str, cut_off: object) -> float:
         greeting = as_client({"hello": 1})

@@ -42,7 +42,9 @@ def numbers(big: Coll) -> Coll:
     return coll
 
 
-@pytest.mark.parametrize("batch_size", [0, 2, 1000])
+@pytest.mark.parametrize(
+    "batch_size", [0, *(pytest.param(size, marks=pytest.mark.long) for size in (2, 1000))]
+)
 @pytest.mark.parametrize("projection", [None, {"x": 1}, {"y": 0}])
 def test_no_document_is_lost_between_large_batches(
     big: Coll, batch_size: int, projection: Any

@@ -14,17 +14,11 @@ from compat import suite
 from compat.known import KnownFailures
 from compat.suite import FileRun, Outcome
 from servers import Server
+from slices import WHOLE
 
-SAMPLE = (
-    "test_bulk.py",
-    "test_client.py",
-    "test_collection.py",
-    "test_cursor.py",
-    "test_database.py",
-    "test_grid_file.py",
-    "test_gridfs.py",
-    "test_gridfs_bucket.py",
-)
+QUICK = ("test_collection.py", "test_cursor.py", "test_gridfs_bucket.py")
+MORE = ("test_bulk.py", "test_client.py", "test_database.py", "test_grid_file.py", "test_gridfs.py")
+SAMPLE = tuple(sorted(QUICK + MORE)) if WHOLE else QUICK
 SECONDS_MAX = 300
 
 pytestmark = pytest.mark.slow

@@ -119,6 +119,7 @@ def test_a_server_that_cannot_save_at_its_end_says_so(small_disk: Path, tmp_path
         assert running.stop() == 0
 
 
+@pytest.mark.long
 def test_a_replica_set_goes_on_when_its_primarys_disk_is_full(
     small_disk: Path, tmp_path: Path
 ) -> None:

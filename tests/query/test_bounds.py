@@ -26,10 +26,11 @@ from psdb_query.bounds_ranges import Column, key_ranges
 from psdb_query.bounds_text import bounds_text, value_text
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import compile_filter
+from slices import examples
 from strategies import bson_values
 
 EXAMPLES = settings(
-    max_examples=int(os.environ.get("PSDB_BOUNDS_EXAMPLES", "200")), deadline=None,
+    max_examples=int(os.environ.get("PSDB_BOUNDS_EXAMPLES", examples(200))), deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )  # fmt: skip
 

@@ -18,6 +18,7 @@ from psdb_query.context import CompileContext, make_env
 from psdb_query.describe import TYPE_NAMES
 from psdb_query.expressions.core import compile_expression
 from psdb_query.expressions.table import OPERATORS
+from slices import examples
 from strategies import bson_values
 
 MINE = frozenset(
@@ -148,13 +149,13 @@ relaxed = settings(
 )
 
 
-@settings(relaxed, max_examples=200)
+@settings(relaxed, max_examples=examples(200))
 @given(expressions(OWN_NAMES), documents)
 def test_own_families(expression: Any, doc: dict[str, Any]) -> None:
     check_laws(expression, doc)
 
 
-@settings(relaxed, max_examples=150)
+@settings(relaxed, max_examples=examples(150))
 @given(expressions(NAMES), documents)
 def test_all_families(expression: Any, doc: dict[str, Any]) -> None:
     check_laws(expression, doc)

@@ -17,11 +17,12 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import compile_update
+from slices import examples
 from strategies import bson_values
 from update_kit import ENV, NEW_ID
 
 EXAMPLES = settings(
-    max_examples=int(os.environ.get("PSDB_UPDATE_EXAMPLES", "250")), deadline=None,
+    max_examples=int(os.environ.get("PSDB_UPDATE_EXAMPLES", examples(250))), deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )  # fmt: skip
 

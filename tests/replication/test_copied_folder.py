@@ -11,6 +11,7 @@ from pymongo.errors import OperationFailure
 from replication_kit import Client, Replicas, until
 
 
+@pytest.mark.long
 def test_a_member_starts_on_a_copy_of_another_ones_files(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate()

@@ -11,6 +11,7 @@ from pymongo.errors import OperationFailure, WriteConcernError
 from replication_kit import Replicas, until
 
 
+@pytest.mark.long
 def test_large_documents_time_limits_and_priorities(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         document = replicas.configuration()

@@ -109,6 +109,7 @@ def test_a_tail_gives_each_entry_once(source: Client) -> None:
     assert tail.alive
 
 
+@pytest.mark.long
 def test_a_quiet_set_writes_entries(source: Client) -> None:
     start = newest(source)
     query = {"ts": {"$gt": start}, "op": "n", "o.msg": "periodic noop"}

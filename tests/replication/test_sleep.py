@@ -7,12 +7,15 @@ import signal
 import time
 from pathlib import Path
 
+import pytest
+
 from replication_kit import Replicas, until
 
 ASLEEP_SECONDS = 6.0
 BACK_SECONDS_MAX = 10.0
 
 
+@pytest.mark.long
 def test_a_set_goes_on_after_all_its_processes_were_stopped(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate()

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import bson
+import pytest
 from bson.int64 import Int64
 
 from replication.test_interruptions import Node, begin, hold_replication, until
@@ -71,6 +72,7 @@ async def _timed_out(node: Node, case: Case) -> None:
         assert reply[name] == value, (command, reply)
 
 
+@pytest.mark.long
 def test_every_write_keeps_to_its_wtimeout_and_is_done_in_the_end(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)

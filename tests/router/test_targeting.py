@@ -17,6 +17,7 @@ from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
 from psdb_router.catalogue import targeting
 from psdb_router.catalogue.chunk_map import ChunkMap
+from slices import examples
 
 PATTERNS: list[dict[str, Any]] = [
     {"a": 1}, {"a": 1, "b": 1}, {"a": "hashed"}, {"a": 1, "b": "hashed"}, {"b.c": 1},
@@ -59,7 +60,7 @@ def map_of(spec: dict[str, Any], cuts: list[dict[str, Any]]) -> ChunkMap:
     return ChunkMap(row, chunks)
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 @given(st.sampled_from(PATTERNS), st.lists(documents, max_size=6), documents, filters)
 def test_no_shard_with_matches_is_left_out(
     spec: dict[str, Any], cuts: list[dict[str, Any]], document: dict[str, Any], query: Any

@@ -21,6 +21,7 @@ from psdb_query.geo.cover import cover_cap, cover_geometry
 from psdb_query.geo.geojson import parse_geometry
 from psdb_query.geo.regions import Cap
 from psdb_store.indexes import specifications
+from slices import examples
 
 
 def geo_kit(documents: list[Document], key: Document, **options: Any) -> Kit:
@@ -121,7 +122,7 @@ def answers(kit: Kit, query: Document, **options: Any) -> Any:
 PLACED = st.one_of(shapes(), shapes(), st.lists(shapes(), min_size=1, max_size=3))
 """What a field may hold: a shape, or several."""
 
-SETTINGS = settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
+SETTINGS = settings(max_examples=examples(60), suppress_health_check=list(HealthCheck))
 
 
 @SETTINGS

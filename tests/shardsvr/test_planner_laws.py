@@ -18,6 +18,7 @@ from psdb_base.values import MISSING, Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import compile_filter
 from psdb_query.sorting import compile_sort
+from slices import examples
 
 SCALARS = st.one_of(
     st.integers(-3, 3),
@@ -119,7 +120,7 @@ def matching(kit: Kit, query: Document) -> list[Document]:
 
 
 EXAMPLES = settings(
-    max_examples=int(os.environ.get("PSDB_PLANNER_EXAMPLES", "150")), deadline=None,
+    max_examples=int(os.environ.get("PSDB_PLANNER_EXAMPLES", examples(150))), deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
 

@@ -17,6 +17,7 @@ from psdb_query.text.words import terms
 from psdb_shardsvr.planning import Plan
 from psdb_store.indexes import specifications
 from psdb_store.indexes.text import fields_of_text
+from slices import examples
 
 VOCABULARY = ["coffee", "Coffee", "coffees", "shop", "shopping", "the", "a", "don't", "Café",
               "cafe", "x_y", "well-known", "naïve", "42", "running", "run", "runs"]  # fmt: skip
@@ -35,7 +36,7 @@ DOCUMENTS = st.fixed_dictionaries(
         "n": st.integers(0, 2), "language": st.sampled_from(["none", "en", "french"]),
     },
 )  # fmt: skip
-SETTINGS = settings(max_examples=80, deadline=None, suppress_health_check=list(HealthCheck))
+SETTINGS = settings(max_examples=examples(80), suppress_health_check=list(HealthCheck))
 
 
 def text_kit(key: Document, **options: Any) -> tuple[Kit, TextFields]:

@@ -27,10 +27,10 @@ from sim.cluster import CannotStart, SimNode
 from sim.loop import NonDeterminism
 from sim.scenario import Scenario, run_seed
 from sim.workload import Violation
+from slices import seeds
 
-COUNT = int(os.environ.get("PSDB_SIM_SEEDS", "4"))
 FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
-SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(FIRST, FIRST + COUNT)
+SEEDS = seeds("PSDB_SIM_SEEDS", 2, 4, FIRST)
 SEEDS_UNTIL_FOUND = 40
 ROOT = Path(__file__).resolve().parents[2]
 first_run = cache(run_seed)
@@ -142,12 +142,14 @@ def test_a_disk_that_does_not_sync_is_noticed(spoil: Callable[[SimNode], None]) 
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_reply_before_the_commit_is_noticed() -> None:
     with reply_before_commit():
         assert broken_seed(None)
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_server_that_forgets_statements_is_noticed() -> None:
     with forget_statements():
         assert broken_seed(None)

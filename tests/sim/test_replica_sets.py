@@ -6,15 +6,13 @@ all that the machines logged, `PYTHONPATH=tests python -m sim.replica_replay --s
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from sim.linearizable import Operation, is_linearizable
 from sim.replica_scenario import ReplicaScenario, run_seed
+from slices import seeds
 
-COUNT = int(os.environ.get("PSDB_REPLICA_SEEDS", "4"))
-SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
+SEEDS = seeds("PSDB_REPLICA_SEEDS", 2, 4)
 
 
 @pytest.mark.slow

@@ -6,7 +6,6 @@ PSDB_SEED=N replays one seed; so does, with all that the machines logged,
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from typing import Any
 
@@ -22,9 +21,9 @@ from sim.linearizable import Undecided
 from sim.loop import SimulationError
 from sim.sharded import run_seed
 from sim.workload import Violation
+from slices import seeds
 
-COUNT = int(os.environ.get("PSDB_SHARDED_SEEDS", "4"))
-SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
+SEEDS = seeds("PSDB_SHARDED_SEEDS", 2, 4)
 SEEDS_UNTIL_FOUND = 40
 
 

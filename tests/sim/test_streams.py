@@ -6,7 +6,6 @@ PSDB_SEED=N replays one seed; so does, with all that the machines logged,
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 
 import pytest
@@ -17,9 +16,9 @@ from psdb_shardsvr.change_streams.stream import ChangeStreamSource
 from sim.loop import SimulationError
 from sim.stream_consumers import StreamScenario
 from sim.workload import Violation
+from slices import seeds
 
-COUNT = int(os.environ.get("PSDB_STREAM_SEEDS", "2"))
-SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
+SEEDS = seeds("PSDB_STREAM_SEEDS", 1, 2)
 SEEDS_UNTIL_FOUND = 40
 
 

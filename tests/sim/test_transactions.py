@@ -5,16 +5,14 @@ PSDB_SEED=N replays one seed.
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from psdb_store.records.versions import View
 from sim.transaction_workload import TransactionScenario
 from sim.workload import Violation
+from slices import seeds
 
-COUNT = int(os.environ.get("PSDB_TRANSACTION_SEEDS", "3"))
-SEEDS = [int(os.environ["PSDB_SEED"])] if "PSDB_SEED" in os.environ else range(COUNT)
+SEEDS = seeds("PSDB_TRANSACTION_SEEDS", 1, 3)
 
 
 @pytest.mark.slow

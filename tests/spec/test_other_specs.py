@@ -18,9 +18,15 @@ FOLDERS = (
     "transactions", "transactions-convenient-api",
 )
 CASES = [case for folder in FOLDERS for case in spec_cases.cases(folder)]
+# These try one operation with every error in turn, which tells more of the driver than of a server.
+ALIKE = [case.name for case in CASES if "-serverErrors:" in case.name]
+LONG = set(ALIKE) - set(ALIKE[::7])
 
 
-@pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
+@pytest.mark.parametrize("case", [
+    pytest.param(case, id=case.name, marks=[pytest.mark.long] * (case.name in LONG))
+    for case in CASES
+])
 def test_specification(case: Case, deployments: Deployments) -> None:
     REPORT.run(case, deployments)
 

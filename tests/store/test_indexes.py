@@ -26,6 +26,7 @@ from psdb_store.indexes.specifications import check
 from psdb_store.records.catalogue import make_collection
 from psdb_world.ports import World
 from simdisk import SimDisk
+from slices import examples
 from store_kit import by_id, check_consistent, open_engine, put, run
 from strategies import bson_values
 
@@ -169,7 +170,7 @@ def test_what_touches_an_index(
     st.dictionaries(st.sampled_from("abcx"), bson_values(), max_size=4),
     st.dictionaries(st.sampled_from("abcx"), bson_values(), max_size=2),
 )
-@settings(max_examples=150)
+@settings(max_examples=examples(150))
 def test_an_untouched_index_has_the_same_keys(old: Document, change: Document) -> None:
     new = {**old, **change}
     for pattern, options in (
@@ -255,7 +256,7 @@ def test_multikey_paths() -> None:
 
 
 @given(st.lists(st.tuples(bson_values(), bson_values()), max_size=12), st.data())
-@settings(max_examples=60)
+@settings(max_examples=examples(60))
 def test_scans_are_the_sorted_entries_between_the_bounds(
     rows: list[tuple[Any, Any]], data: st.DataObject
 ) -> None:
@@ -303,7 +304,7 @@ def test_after_prefix(prefix: bytes, other: bytes) -> None:
 
 
 @given(st.dictionaries(st.sampled_from("abc"), bson_values(), max_size=3), st.booleans())
-@settings(max_examples=200)
+@settings(max_examples=examples(200))
 def test_the_flat_loop_and_the_expansion_agree(doc: Document, sparse: bool) -> None:
     """Where no array is met, the two ways to make keys give the same."""
     index = index_of({"a": 1, "b.c": -1, "c.0": 1}, sparse=sparse)

@@ -91,6 +91,7 @@ def test_the_sites_are_the_known_ones() -> None:
 
 
 @pytest.mark.parametrize("left_out", OFTEN)
+@pytest.mark.long
 def test_a_missing_sync_is_found(left_out: str) -> None:
     assert next(failures(left_out), None) is not None, f"{RUNS_MAX} runs did not miss {left_out}"
 

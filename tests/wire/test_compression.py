@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from psdb_base.errors import MongoError
 from psdb_wire.compression import COMPRESSORS, compress, decompress, negotiate
 from psdb_wire.frames import OP_COMPRESSED, OP_MSG, build_op_msg, parse
+from slices import examples
 
 BODY = bson.encode({"insert": "c", "text": "hello " * 100, "$db": "d"})
 MESSAGE = build_op_msg(11, 12, BODY, sequences=[("documents", [BODY] * 3)])
@@ -123,7 +124,7 @@ def test_cut_headers(size):
         decompress(raw, NAMES)
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(st.data())
 def test_any_change_gives_a_message_or_an_error(data):
     raw = bytearray(compress(MESSAGE, data.draw(st.sampled_from(["snappy", "zlib", "zstd"]))))

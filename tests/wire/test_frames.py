@@ -26,6 +26,7 @@ from psdb_wire.frames import (
     parse,
     replace_ids,
 )
+from slices import examples
 from wire_kit import build_op_query
 
 BODY = bson.encode({"ping": 1, "$db": "admin"})
@@ -287,7 +288,7 @@ def test_every_changed_bit_fails_the_checksum_or_the_structure(name):
             parse(bytes(changed))
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(st.data())
 def test_any_bytes_are_a_message_or_an_error(data):
     raw = bytearray(SAMPLES[data.draw(st.sampled_from(sorted(SAMPLES)))])
