@@ -6,9 +6,11 @@ import gc
 import os
 from collections.abc import Generator, Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from server_bugs import LOGS
 from servers import Server
@@ -21,6 +23,10 @@ settings.register_profile(
     max_examples=examples(100), derandomize="PSDB_RANDOM" not in os.environ,
 )
 settings.load_profile("psdb")
+if settings().derandomize:
+    # Hypothesis also draws from the constants of our modules, those that its process has imported
+    # so far: that depends on the tests that ran before. No setting turns this off.
+    mock.patch.object(providers, "_get_local_constants", providers.Constants).start()
 
 
 LONG_FOLDERS = (

@@ -310,6 +310,7 @@ TRUNC: list[Case] = [
         5439018, "$dateTrunc requires 'binSize' to be greater than 0, but got value 0")),
     ("dateTrunc", cut(CAKE, "day", binSize=-1), {}, Fails(5439018)),
     ("dateTrunc", cut(CAKE, "day", timezone="X/Y"), {}, Fails(40485)),
+    ("dateTrunc", cut(CAKE, "hour", binSize=L(2_562_047_788_016)), {}, Fails(5439002)),
     ("dateTrunc", cut(DatetimeMS(-(2**63)), "year", binSize=L(2**60)), {}, Fails(5439006)),
 ]  # fmt: skip
 
@@ -361,5 +362,5 @@ def test_any_amount_gives_a_date_or_an_error(ms: int, unit: str, amount: int, zo
     ):
         result, code = result_or_code(spec)
         assert type(result) is DatetimeMS or code in {
-            159, 5976500, 5166406, 6045000, 5439000, 5439006,
+            159, 5976500, 5166406, 6045000, 5439000, 5439002, 5439006,
         }  # fmt: skip
