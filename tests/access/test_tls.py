@@ -180,6 +180,7 @@ def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.long
 def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path: Path) -> None:
     address = f"localhost:{secure.port}"
     tls = ["--tls", "--tlsCAFile", authority.file]

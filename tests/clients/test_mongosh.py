@@ -107,6 +107,7 @@ def test_errors_reach_the_shell(server: Server) -> None:
     assert mongosh(server, script).split() == ["11000", "59"]
 
 
+@pytest.mark.long
 def test_watch(server: Server) -> None:
     script = """
     db.dropDatabase();

@@ -73,6 +73,7 @@ def step(client: MongoClient[Any], rng: random.Random) -> Any:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1])
+@pytest.mark.long
 def test_same_answers(tmp_path: Path, seed: int) -> None:
     with (
         Server.up(tmp_path / "plain") as plain,

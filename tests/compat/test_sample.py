@@ -14,11 +14,17 @@ from compat import suite
 from compat.known import KnownFailures
 from compat.suite import FileRun, Outcome
 from servers import Server
-from slices import WHOLE
 
-QUICK = ("test_collection.py", "test_cursor.py", "test_gridfs_bucket.py")
-MORE = ("test_bulk.py", "test_client.py", "test_database.py", "test_grid_file.py", "test_gridfs.py")
-SAMPLE = tuple(sorted(QUICK + MORE)) if WHOLE else QUICK
+SAMPLE = (
+    "test_bulk.py",
+    "test_client.py",
+    "test_collection.py",
+    "test_cursor.py",
+    "test_database.py",
+    "test_grid_file.py",
+    "test_gridfs.py",
+    "test_gridfs_bucket.py",
+)
 SECONDS_MAX = 300
 
 pytestmark = pytest.mark.slow
@@ -39,6 +45,7 @@ def runs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, FileRun]:
 
 @pytest.mark.timeout(SECONDS_MAX + suite.FETCH_SECONDS_MAX + 60)
 @pytest.mark.parametrize("name", SAMPLE)
+@pytest.mark.long
 def test_sample(runs: dict[str, FileRun], name: str) -> None:
     run = runs[name]
     verdict = KnownFailures.load().judge([run])

@@ -85,6 +85,7 @@ def _shows(browser: Browser, selector: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_a_running_operation_is_stopped(
     browser: Browser, dashboard: Dashboard, server: Server, data: str
 ) -> None:

@@ -8,8 +8,9 @@ from collections import Counter
 import pytest
 
 from raft.storm import Storm
+from slices import size
 
-COUNT = int(os.environ.get("PSDB_STORMS", "200"))
+COUNT = int(os.environ.get("PSDB_STORMS", size(50, 200)))
 FIRST = int(os.environ.get("PSDB_STORMS_FIRST", "0"))
 
 

@@ -31,6 +31,7 @@ def _count(replicas: Replicas, number: int) -> int:
     return there.count_documents({})
 
 
+@pytest.mark.long
 def test_a_set_grows_from_one_loses_a_folder_and_shrinks(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate(1)

@@ -62,6 +62,7 @@ def test_seeds_differ() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_seed_is_the_same_run_in_every_process() -> None:
     code = "from sim.scenario import run_seed; print(run_seed(15).trace)"
     traces = []
@@ -137,6 +138,7 @@ def broken_seed(spoil: Callable[[SimNode], None] | None) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("spoil", [no_fdatasync, no_journal_sync, no_folder_sync])
+@pytest.mark.long
 def test_a_disk_that_does_not_sync_is_noticed(spoil: Callable[[SimNode], None]) -> None:
     assert broken_seed(spoil)
 

@@ -7,9 +7,10 @@ import os
 import pytest
 
 from simdisk import SimDisk
+from slices import size
 from store_workload import recover, workload
 
-POINTS = int(os.environ.get("PSDB_CRASH_POINTS", "500"))
+POINTS = int(os.environ.get("PSDB_CRASH_POINTS", size(200, 500)))
 POINTS_PER_RUN = 25
 FIRST = int(os.environ.get("PSDB_CRASH_FIRST", "0"))
 """Seed of the first run."""

@@ -65,6 +65,7 @@ def store() -> tuple[SimDisk, dict[int, State], bytes]:
     return disk, states, disk.files()[JOURNAL]
 
 
+@pytest.mark.long
 def test_every_cut_recovers_a_prefix(store: tuple[SimDisk, dict[int, State], bytes]) -> None:
     disk, states, data = store
     reached = []

@@ -20,6 +20,7 @@ from psdb_store.records.view import View
 from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
 from simdisk import SimDisk
+from slices import size
 from store_kit import check_consistent, open_engine, put, results_of, run, state_of
 
 
@@ -86,7 +87,7 @@ INDEXES: list[dict[str, Any]] = [
 ]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(size(3, 10)))
 def test_views_see_one_moment_whatever_is_written(seed: int) -> None:
     async def main(world: World) -> None:
         rng = random.Random(seed)

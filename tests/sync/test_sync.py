@@ -108,6 +108,7 @@ def contents(client: Client) -> dict[str, Any]:
     }
 
 
+@pytest.mark.long
 def test_a_replica_set_moves_to_a_cluster_and_back(tmp_path: Path) -> None:
     sync = Sync(tmp_path / "state")
     with ReplicaSet() as source, ShardedCluster() as target:
