@@ -59,7 +59,7 @@ BULK: Final = """
 
 `.venv/bin/python bench/bulk.py c3f0074=TREE`: 30,000 documents of four fields. Microseconds a
 document that the client waits, and that all servers work; members are of a set of three, and the
-migration is between two shards.
+hashed load (unordered) and the migration have two shards.
 """
 CORES: Final = """
 ## A second core
