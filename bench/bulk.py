@@ -129,7 +129,8 @@ LOADS: dict[tuple[str, ...], dict[str, Load]] = {
     },
     ("--replset", "rs0", "--replicas", "3"): {"a member catches up": catch_up},
     ("--replset", "rs0", "--replicas", "3", "--oplogSize", "1"): {"initial sync": sync_files},
-    ("--shards", "2"): {"`insert_many`, hashed": insert_hashed, "a migration": migrate},
+    # The migration is first: after the hashed load it takes several times as long.
+    ("--shards", "2"): {"a migration": migrate, "`insert_many`, hashed": insert_hashed},
 }
 
 
