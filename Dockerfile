@@ -2,14 +2,8 @@
 FROM python:3.13-slim-bookworm AS build
 WORKDIR /src
 COPY pyproject.toml requirements.lock README.md LICENSE ./
-COPY src src
-COPY psdb_base psdb_base
-COPY psdb_world psdb_world
+COPY lib lib
 COPY psdb_wire psdb_wire
-COPY psdb_query psdb_query
-COPY psdb_raft psdb_raft
-COPY psdb_server psdb_server
-COPY psdb_store psdb_store
 COPY shardsvr shardsvr
 COPY configsvr configsvr
 COPY router router

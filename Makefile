@@ -61,7 +61,7 @@ soak: install
 	$(BIN)/python tests/soak.py
 
 compat: install
-	PYTHONPATH=tests $(BIN)/python -m compat.run
+	PYTHONPATH=tests $(BIN)/python -m e2e.compat.run
 
 docs: install
 	$(BIN)/python docs/generate.py

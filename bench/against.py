@@ -29,7 +29,7 @@ from typing import NamedTuple
 
 from sides import Side, timed
 
-from servers import Server
+from support.servers import Server
 
 OPERATIONS = {
     "ping": 200, "find_one": 200, "insert_one": 100, "update_one": 100, "insert_many": 2,

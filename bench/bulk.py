@@ -30,7 +30,7 @@ sys.path[:0] = [str(ROOT / "tests")]
 
 from against import processor_seconds  # noqa: E402
 
-from cluster.up import Cluster  # noqa: E402
+from e2e.cluster.up import Cluster  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 30_000

@@ -28,7 +28,7 @@ from pymongo.errors import PyMongoError
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests")]
 
-from replication_kit import free_ports, until  # noqa: E402
+from support.replication_kit import free_ports, until  # noqa: E402
 
 RESULTS = ROOT / "bench" / "come_back.json"
 WRITERS = 8

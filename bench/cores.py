@@ -21,7 +21,7 @@ from pymongo import MongoClient
 
 sys.path[:0] = [str(Path(__file__).resolve().parents[1] / "tests")]
 
-from cluster.up import Cluster  # noqa: E402
+from e2e.cluster.up import Cluster  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 CLIENTS = 16

@@ -26,7 +26,7 @@ sys.path[:0] = [str(ROOT / "tests")]
 
 from sides import Side, timed  # noqa: E402
 
-from servers import Server  # noqa: E402
+from support.servers import Server  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 20_000

@@ -20,7 +20,7 @@ sys.path[:0] = [str(ROOT / "tests")]
 
 from sides import Side, timed  # noqa: E402
 
-from servers import RawClient, Server  # noqa: E402
+from support.servers import RawClient, Server  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 DOCUMENTS = 1_000_000

@@ -19,7 +19,7 @@ sys.path[:0] = [str(Path(__file__).resolve().parents[1] / "tests")]
 
 from sides import Side, timed  # noqa: E402
 
-from servers import RawClient, Server  # noqa: E402
+from support.servers import RawClient, Server  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
 Figures = dict[str, float]

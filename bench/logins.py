@@ -20,7 +20,7 @@ sys.path[:0] = [str(Path(__file__).resolve().parents[1] / "tests")]
 from against import ratio_of  # noqa: E402
 from sides import Side, timed  # noqa: E402
 
-from servers import Server  # noqa: E402
+from support.servers import Server  # noqa: E402
 
 LOGINS = 100
 ROUNDS = 150

@@ -93,7 +93,7 @@ def main() -> int:
         return await work
 
     uvloop.run = lambda work: run(watched(work))
-    from psdb.cli import main as psdb
+    from psdb.cli.program import main as psdb
 
     return int(psdb(sys.argv[1:]))
 

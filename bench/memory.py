@@ -27,8 +27,8 @@ from pymongo import MongoClient
 ROOT: Final = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from memory_kit import Visitors  # noqa: E402
-from servers import Server  # noqa: E402
+from support.memory_kit import Visitors  # noqa: E402
+from support.servers import Server  # noqa: E402
 
 RESULTS: Final = ROOT / "bench" / "memory.json"
 STEADY_ROUND: Final = 4

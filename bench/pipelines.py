@@ -33,10 +33,10 @@ from bson.datetime_ms import DatetimeMS
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT), str(ROOT / "tests")]
 
-from agg_world import World  # noqa: E402
 from psdb_query.context import CompileContext, make_env  # noqa: E402
 from psdb_query.pipeline_compiler import compile_pipeline  # noqa: E402
 from psdb_query.stages.model import Run  # noqa: E402
+from support.agg_world import World  # noqa: E402
 
 Doc = dict[str, Any]
 COUNT = 100_000

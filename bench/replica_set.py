@@ -28,7 +28,7 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "bench")]
 
 from run import start_null  # noqa: E402
 
-from cluster.up import Cluster  # noqa: E402
+from e2e.cluster.up import Cluster  # noqa: E402
 
 ROUNDS = 3
 SECONDS = 1.5

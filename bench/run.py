@@ -30,7 +30,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 
 from sides import Side, timed  # noqa: E402
 
-from servers import Server  # noqa: E402
+from support.servers import Server  # noqa: E402
 
 ROUNDS = 150
 SCAN_DOCUMENTS = 100_000

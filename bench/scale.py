@@ -30,7 +30,7 @@ sys.path.insert(0, str(ROOT / "bench"))
 
 import charts  # noqa: E402
 
-from servers import Server  # noqa: E402
+from support.servers import Server  # noqa: E402
 
 DOCUMENTS = 10_000
 MOVES = 9

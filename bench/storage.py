@@ -24,7 +24,7 @@ from pymongo import MongoClient
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from servers import Server  # noqa: E402
+from support.servers import Server  # noqa: E402
 
 DOCUMENT_BYTES = 200
 BATCH = 10_000

@@ -24,7 +24,7 @@ from pymongo import AsyncMongoClient
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests")]
 
-from cluster.up import Cluster  # noqa: E402
+from e2e.cluster.up import Cluster  # noqa: E402
 
 RESULTS = ROOT / "bench" / "streams.json"
 STREAMS = {1: 300, 10: 200, 1000: 20}

@@ -24,7 +24,7 @@ from pymongo.client_session import ClientSession
 ROOT: Final = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from cluster.up import Client, Cluster  # noqa: E402
+from e2e.cluster.up import Client, Cluster  # noqa: E402
 
 RESULTS: Final = ROOT / "bench" / "transactions.json"
 ROUNDS: Final = 45

@@ -256,7 +256,7 @@ def commands() -> dict[str, bool]:
     """Return the commands a client of a router can send, and whether they are answered."""
     from psdb_router.commands.routes import ROUTES
     from psdb_router.commands.table import ROUTER_COMMANDS
-    from psdb_server.command import ALIASES
+    from psdb_server.dispatch.command import ALIASES
     from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
     found = {
@@ -376,12 +376,12 @@ What was compared:
 |---|---|---|
 | MongoDB's recorded answers to single commands \
 | 40,491 on a member, 48 differ; a sample of 3,289 through a router over two shards \
-| `tests/behaviour`, with a reason for each that differs |
+| `tests/integration/behaviour`, with a reason for each that differs |
 | the answers of MongoDB 8.0 and 8.3 to short sessions \
 | 640 commands, on a member and through a router \
-| `tests/commands/answers.txt` |
+| `tests/integration/commands/answers.txt` |
 | its codes for each kind of value in the fields of commands | 10,692 values \
-| `tests/commands/arguments.txt` |
+| `tests/integration/commands/arguments.txt` |
 | the drivers' own test suites | PyMongo's, file by file \
 | [compatibility-suites.md](compatibility-suites.md) |
 
@@ -458,7 +458,7 @@ def ask_own_server() -> Answers:
     import probes
     from pymongo import MongoClient
 
-    from servers import Server
+    from support.servers import Server
 
     with (
         tempfile.TemporaryDirectory() as folder,

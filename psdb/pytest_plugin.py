@@ -109,10 +109,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     config = item.config
     runs = not (config.option.collectonly or config.option.showfixtures)
     if wants and runs and not _setting(config, "psdb_uri", ""):
-        from psdb.testing import DeploymentError, orders
+        from psdb.testing import DeploymentError, control
 
         with contextlib.suppress(DeploymentError):  # the fixture will say it
-            orders.begin()
+            control.begin()
 
 
 # -- pytest-xdist ----------------------------------------------------------------------------------
@@ -128,9 +128,9 @@ def _is_shared(config: pytest.Config) -> bool:
 def pytest_configure_node(node: Any) -> None:
     """Tell a worker where the servers are that all workers share."""
     if _is_shared(node.config):
-        from psdb.testing import orders
+        from psdb.testing import control
 
-        node.workerinput[_SHARED] = orders.path()
+        node.workerinput[_SHARED] = control.path()
 
 
 def _worker(config: pytest.Config) -> dict[str, Any]:

@@ -7,7 +7,7 @@ ever rises:
 |---|---|---|---|
 | `UNKNOWN` | it connected | 64 KiB | no |
 | `CLIENT` | it greeted, or sent a small command | 48 MB | no |
-| `SERVER` | it showed that it is one (`psdb_wire.greeting`) | 48 MB and what a router adds | yes |
+| `SERVER` | it showed that it is one (`psdb_wire.handshake`) | 48 MB and what a router adds | yes |
 
 **What it is doing** (`Phase`) decides what happens with what comes. Back-pressure is beside this:
 in any phase the socket may be left unread while too much is queued, and no message is started while

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from server_bugs import LOGS
-from servers import Server
-from slices import WHOLE, examples
+from support.server_bugs import LOGS
+from support.servers import Server
+from support.slices import WHOLE, examples
 
 # A busy machine makes an example slow, and drawing one; neither says anything of the code. The same
 # examples each time: what `make test` says of a change is about the change. The soak draws others.

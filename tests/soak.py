@@ -98,7 +98,7 @@ def power_cut(first: int, count: int) -> Outcome:
 def changes(first: int, count: int) -> Outcome:
     """Let sixteen clients change the same names, on a router and on a member."""
     return pytest(
-        "seconds", 2 * count, "tests/commands/test_changes_at_once.py",
+        "seconds", 2 * count, "tests/integration/commands/test_changes_at_once.py",
         PSDB_CHANGES_SECONDS=str(count), PSDB_CHANGES_SEED=str(first + 1),
     )
 
@@ -106,7 +106,7 @@ def changes(first: int, count: int) -> Outcome:
 def crash_points(first: int, count: int) -> Outcome:
     """Cut the power of a store at random points of random workloads."""
     return pytest(
-        "crash points", count, "tests/store/test_crash.py",
+        "crash points", count, "tests/unit/store/test_crash.py",
         PSDB_CRASH_POINTS=str(count), PSDB_CRASH_FIRST=str(-(-first // POINTS_PER_RUN)),
     )
 
@@ -114,7 +114,7 @@ def crash_points(first: int, count: int) -> Outcome:
 def kill_rounds(first: int, count: int) -> Outcome:
     """Kill a server's process during a stream of acknowledged inserts."""
     return pytest(
-        "rounds", count, "tests/faults/test_kill.py",
+        "rounds", count, "tests/e2e/faults/test_kill.py",
         PSDB_KILL_ROUNDS=str(count), PSDB_SEED=str(first),
     )
 
@@ -122,7 +122,7 @@ def kill_rounds(first: int, count: int) -> Outcome:
 def failovers(first: int, count: int) -> Outcome:
     """Kill, freeze and depose primaries of a replica set of processes under writers."""
     return pytest(
-        "rounds", count, "tests/cluster/test_replica_set_faults.py",
+        "rounds", count, "tests/e2e/cluster/test_replica_set_faults.py",
         PSDB_FAILOVER_ROUNDS=str(count), PSDB_FAILOVER_FIRST=str(first),
         PSDB_FAILOVER_RECORD=str(ROOT / "docs" / "failovers.jsonl"),
     )
@@ -131,7 +131,7 @@ def failovers(first: int, count: int) -> Outcome:
 def fuzz_messages(first: int, count: int) -> Outcome:
     """Send random and mutated messages to a server."""
     return pytest(
-        "messages", count, "tests/faults/test_fuzz.py",
+        "messages", count, "tests/e2e/faults/test_fuzz.py",
         PSDB_FUZZ_MESSAGES=str(count), PSDB_FUZZ_SEED=str(first),
     )
 
@@ -139,7 +139,7 @@ def fuzz_messages(first: int, count: int) -> Outcome:
 def pipelines(first: int, count: int) -> Outcome:
     """Run random pipelines on clusters of one and of three shards, against plain `psdb_query`."""
     return pytest(
-        "pipelines", count, "tests/aggregation/test_agg_clusters.py", "-k", "random",
+        "pipelines", count, "tests/unit/aggregation/test_agg_clusters.py", "-k", "random",
         f"--hypothesis-seed={first}", "--timeout=3600", PSDB_PIPELINES=str(count),
     )
 
@@ -152,7 +152,7 @@ def replica_sets(first: int, count: int) -> Outcome:
 def storms(first: int, count: int) -> Outcome:
     """Run storms over the consensus core."""
     return pytest(
-        "storms", count, "tests/raft/test_storm.py",
+        "storms", count, "tests/unit/raft/test_storm.py",
         PSDB_STORMS=str(count), PSDB_STORMS_FIRST=str(first),
     )
 
@@ -175,7 +175,7 @@ def sharded_transactions(first: int, count: int) -> Outcome:
 def transaction_rounds(_first: int, count: int) -> Outcome:
     """Kill processes of two shards under clients whose transactions write to both."""
     return pytest(
-        "rounds", count, "tests/cluster/test_transaction_faults.py",
+        "rounds", count, "tests/e2e/cluster/test_transaction_faults.py",
         PSDB_TRANSACTION_ROUNDS=str(count),
     )
 
@@ -193,7 +193,7 @@ def reshardings(first: int, count: int) -> Outcome:
 def balanced(first: int, count: int) -> Outcome:
     """Balance clusters of processes from one shard to three under writers and kills."""
     return pytest(
-        "runs", count, "tests/cluster/test_sharded_faults.py", "-m", "soak",
+        "runs", count, "tests/e2e/cluster/test_sharded_faults.py", "-m", "soak",
         PSDB_BALANCE_ROUNDS=str(count), PSDB_BALANCE_FIRST=str(first),
     )
 
@@ -201,19 +201,19 @@ def balanced(first: int, count: int) -> Outcome:
 def statements(first: int, count: int) -> Outcome:
     """Try statements about every operator of the query language."""
     return pytest(
-        "statements", count, "tests/query/test_language_fuzz.py", "--timeout=3600",
+        "statements", count, "tests/unit/query/test_language_fuzz.py", "--timeout=3600",
         PSDB_QUERY_FUZZ=str(count), PSDB_QUERY_FUZZ_FIRST=str(first),
     )
 
 
 def query_laws(_first: int, count: int) -> Outcome:
     """Run the laws of the query language, 50,000 examples each."""
-    return pytest("examples", count, "-m", "soak", "--timeout=7200", "tests/query", PSDB_SOAK="1")
+    return pytest("examples", count, "-m", "soak", "--timeout=7200", "tests/unit/query", PSDB_SOAK="1")
 
 
 def sharded_spec(_first: int, count: int) -> Outcome:
     """Run all specification tests that a sharded cluster may run."""
-    return pytest("runs", count, "tests/spec/test_sharded_spec.py", PSDB_SPEC_SHARDED="all")
+    return pytest("runs", count, "tests/integration/spec/test_sharded_spec.py", PSDB_SPEC_SHARDED="all")
 
 
 def all_tests(_first: int, count: int) -> Outcome:
@@ -224,7 +224,7 @@ def all_tests(_first: int, count: int) -> Outcome:
 def marked(_first: int, count: int) -> Outcome:
     """Run the tests that only a soak runs: planted faults, laws over many examples."""
     return pytest(
-        "runs", count, "-m", "soak", "--timeout=3600", "tests", "--ignore=tests/query",
+        "runs", count, "-m", "soak", "--timeout=3600", "tests", "--ignore=tests/unit/query",
         PSDB_SOAK="1",
     )
 

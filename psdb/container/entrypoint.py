@@ -2,7 +2,7 @@
 
 On the first start of `psdb up`, with an empty dbpath, the scripts in `/docker-entrypoint-initdb.d`
 run in the order of their names against a server that only this container reaches. `psdb up` itself
-makes the user whom `MONGO_INITDB_ROOT_USERNAME` names (`psdb.first_user`). Then the program that
+makes the user whom `MONGO_INITDB_ROOT_USERNAME` names (`psdb.launch.first_user`). Then the program that
 was asked for takes the place of this one.
 """
 
@@ -18,9 +18,9 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, Final
 
+from psdb.cli.options import parse
 from psdb.container.command_lines import as_psdb
 from psdb.container.shell import ScriptFailedError, run_script
-from psdb.options import parse
 
 FOLDER: Final = Path("/docker-entrypoint-initdb.d")
 _READY: Final = "PSDB is ready: "

@@ -14,7 +14,7 @@ from pymongo.collection import Collection
 
 from psdb.dashboard.charting import chart, fields_of
 from psdb.dashboard.visits import RefusedError, Visit
-from psdb.notation import NotationError, parse
+from psdb.tools.notation import NotationError, parse
 from psdb_base.values import Document
 
 PAGE_DOCUMENTS: Final = 25

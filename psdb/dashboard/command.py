@@ -8,10 +8,10 @@ import sys
 import threading
 from typing import Final
 
-from psdb.connecting import arguments
 from psdb.dashboard.visits import Visits
 from psdb.dashboard.web import WebServer
-from psdb.signals import stop_signals
+from psdb.launch.signals import stop_signals
+from psdb.tools.connecting import arguments
 from psdb_world import lifeline
 from psdb_world.real import real_world
 

@@ -11,14 +11,8 @@ from typing import Any, Final
 from pymongo import MongoClient, ReadPreference
 from pymongo.errors import PyMongoError
 
-from psdb.dashboard.catalogue import Catalogue
-from psdb.dashboard.server_watch import (
-    APP_NAME,
-    KINDS,
-    LOOK_SECONDS,
-    OwnReads,
-    ServerWatch,
-)
+from psdb.dashboard.catalog import Catalogue
+from psdb.dashboard.server_watch import APP_NAME, KINDS, LOOK_SECONDS, OwnReads, ServerWatch
 from psdb_base.values import Document
 
 KEPT: Final = 300

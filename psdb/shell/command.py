@@ -12,8 +12,8 @@ from typing import Final
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-from psdb.connecting import arguments
-from psdb.shell.words import WORDS, Session
+from psdb.shell.verbs import WORDS, Session
+from psdb.tools.connecting import arguments
 
 HISTORY: Final = ".psdb_history"
 _HISTORY_LINES: Final = 1000

@@ -15,8 +15,8 @@ from typing import Any, Final
 from bson import Binary, ObjectId, decode
 from bson.raw_bson import RawBSONDocument
 
-from psdb.exporting import CODEC
 from psdb.sync.job import Job, SyncError
+from psdb.tools.exporting import CODEC
 
 _DAY_SECONDS: Final = 86_400
 

@@ -12,8 +12,8 @@ it ends with the `with` block, and also when the process that runs the tests is 
 installed the fixtures of `psdb.pytest_plugin` are there without any import.
 """
 
+from psdb.testing.control import DeploymentError
 from psdb.testing.deployments import ReplicaSet, ShardedCluster, Standalone
 from psdb.testing.faults import Fault
-from psdb.testing.orders import DeploymentError
 
 __all__ = ["DeploymentError", "Fault", "ReplicaSet", "ShardedCluster", "Standalone"]

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
+from psdb.testing.control import DeploymentError, GoneError, order, path
 from psdb.testing.faults import Fault
-from psdb.testing.orders import DeploymentError, GoneError, order, path
 
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
@@ -66,7 +66,7 @@ class Deployment:
 
         Args:
             name: Whoever starts it first says what it is like.
-            where: The socket of the test server, `psdb.testing.orders.path()` of its process.
+            where: The socket of the test server, `psdb.testing.control.path()` of its process.
 
         """
         self._shared = name, where

@@ -9,7 +9,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb.fork_server import Main
+from psdb.launch.fork_server import Main
 from psdb.testserver.run import run as run_service
 
 if TYPE_CHECKING:

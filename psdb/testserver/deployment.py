@@ -11,16 +11,16 @@ from typing import Final, TypeVar
 
 from msgspec import Struct, field
 
-from psdb.cluster_setup import Formation, NotFormedError
-from psdb.fork_server import Child, ForkServer
-from psdb.layout import MEMBERS_MAX, Layout, Process, Shape
-from psdb.options import parse
-from psdb.supervisor import command_line
+from psdb.cli.options import parse
+from psdb.launch.cluster_setup import Formation, NotFormedError
+from psdb.launch.fork_server import Child, ForkServer
+from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
+from psdb.launch.supervisor import command_line
 from psdb.testserver.ports import Ports
 from psdb_base.addresses import split_address
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_wire.greeting import as_client
+from psdb_wire.handshake import as_client
 from psdb_wire.pool import ConnectionPool
 from psdb_world.real import real_world
 

@@ -6,7 +6,7 @@ import socket
 import sys
 from typing import Final
 
-from psdb.layout import HOST
+from psdb.launch.layout import HOST
 
 _CAN_HOLD: Final = sys.platform == "linux"
 """There a port may be bound by two who both allow it, as long as only one listens."""

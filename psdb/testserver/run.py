@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from psdb.fork_server import ForkServer, Main
+from psdb.launch.fork_server import ForkServer, Main
 
 if TYPE_CHECKING:
     from psdb.testserver.service import Service

@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
 
-from psdb.fork_server import ForkServer
-from psdb.signals import stop_signals
+from psdb.launch.fork_server import ForkServer
+from psdb.launch.signals import stop_signals
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
 from psdb.testserver.faults import Disturbances
 from psdb.testserver.ports import Ports

@@ -26,7 +26,7 @@ from sim.client import SimClient
 from sim.loop import Owner, PowerCut, PowerLost, SimLoop, SimulationError
 from sim.network import Fabric
 from sim.world import SimMachine
-from simdisk import SimDisk
+from support.simdisk import SimDisk
 
 CONFIG_ADDRESS = ("config", 27019)
 ROUTER_ADDRESS = ("router", 27017)
@@ -94,7 +94,7 @@ class SimNode:
             raise CannotStart(f"{self.name}: {error!r}") from error
 
     async def _serve(self, owner: Owner) -> None:
-        """Do what `psdb.serve` does."""
+        """Do what `psdb.launch.serve` does."""
         world = self.machine.world()
         node = self.make(world)
         if isinstance(node, Member):

@@ -29,7 +29,7 @@ from psdb_store.records.sessions import unpack_runs
 from psdb_store.state_machine import StateMachine
 from sim.loop import OWNER
 from sim.workload import Violation
-from simdisk import SimDisk
+from support.simdisk import SimDisk
 
 Entry = tuple[int, str]
 

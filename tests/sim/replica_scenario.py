@@ -45,7 +45,7 @@ from sim.scenario import draw_store_options, knobs
 from sim.trial import SETTLE_SECONDS_MAX, Trial
 from sim.workload import Violation, expect
 from sim.world import SimMachine
-from store_kit import check_consistent, check_lines
+from support.store_kit import check_consistent, check_lines
 
 PORT = 27018
 PRIMARY_SECONDS_MAX = 40.0

@@ -45,7 +45,7 @@ from sim.workload import (
     expect,
 )
 from sim.workload_more import Bulk, Multiplier, Namer
-from store_kit import check_consistent, check_lines
+from support.store_kit import check_consistent, check_lines
 
 OPERATIONS_MAX = 1200
 CUTS_ENOUGH = 4
@@ -53,7 +53,7 @@ COUNTERS = 2
 COLLECTIONS = ("bulk", "counters", "docs", "many", "unique", "versions")
 
 KNOBS: dict[str, Callable[[random.Random], Any]] = {
-    "psdb_server.operations.YIELD_DOCUMENTS": lambda rng: rng.choice([1, 3, 256]),
+    "psdb_server.dispatch.operations.YIELD_DOCUMENTS": lambda rng: rng.choice([1, 3, 256]),
     "psdb_shardsvr.writes.units.DOCUMENTS_MAX": lambda rng: rng.choice([1, 4, 256]),
 }
 """What a run draws anew: module attributes, by their dotted name."""

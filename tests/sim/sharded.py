@@ -33,23 +33,14 @@ from sim.replica_client import UNKNOWN as LOST
 from sim.replica_client import SetClient
 from sim.replica_scenario import FAULTS as SET_FAULTS
 from sim.replica_scenario import PORT, PRIMARY_SECONDS_MAX, ReplicaScenario
-from sim.replica_workload import (
-    DB,
-    Books,
-    Causal,
-    Counter,
-    Inserter,
-    Registers,
-    Witness,
-    Worker,
-)
+from sim.replica_workload import DB, Books, Causal, Counter, Inserter, Registers, Witness, Worker
 from sim.scenario import draw_store_options, knobs
 from sim.sharded_transfers import nothing_left
 from sim.transaction_workload import ACCOUNTS, LISTS
 from sim.trial import SETTLE_SECONDS_MAX, Trial
 from sim.workload import Violation, expect
 from sim.world import SimMachine
-from store_kit import check_consistent, check_lines
+from support.store_kit import check_consistent, check_lines
 
 ROUTER_PORT = 27017
 ROUTERS = ("router0", "router1")

@@ -11,7 +11,7 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_configsvr import drop_database
+from psdb_configsvr.ddl import drop_database
 from sim.client import ConnectionLost
 from sim.cluster import SimCluster
 from sim.script import play

@@ -1,7 +1,7 @@
 """Interleavings that would break transactions over shards, each played by a script.
 
-Those that one store can show are in `tests/store/test_prepared.py`, and those of plain clients in
-`tests/transactions/scripts.py` and `tests/sharding/test_transactions.py`. `planted.table` leaves
+Those that one store can show are in `tests/unit/store/test_prepared.py`, and those of plain clients in
+`tests/integration/transactions/scripts.py` and `tests/integration/sharding/test_transactions.py`. `planted.table` leaves
 out the rules that close them.
 """
 

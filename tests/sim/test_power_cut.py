@@ -20,14 +20,14 @@ from unittest import mock
 import pytest
 
 from psdb_base.errors import MongoError
-from psdb_shardsvr.road import MemberSteps
-from psdb_shardsvr.writes.session_turns import SessionTurns
+from psdb_shardsvr.middleware import MemberSteps
+from psdb_shardsvr.writes.session_checkout import SessionTurns
 from psdb_store.records.sessions import SessionTable
 from sim.cluster import CannotStart, SimNode
 from sim.loop import NonDeterminism
 from sim.scenario import Scenario, run_seed
 from sim.workload import Violation
-from slices import seeds
+from support.slices import seeds
 
 FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
 SEEDS = seeds("PSDB_SIM_SEEDS", 2, 4, FIRST)

@@ -10,7 +10,7 @@ import pytest
 
 from sim.linearizable import Operation, is_linearizable
 from sim.replica_scenario import ReplicaScenario, run_seed
-from slices import seeds
+from support.slices import seeds
 
 SEEDS = seeds("PSDB_REPLICA_SEEDS", 2, 4)
 

@@ -21,7 +21,7 @@ from sim.linearizable import Undecided
 from sim.loop import SimulationError
 from sim.sharded import run_seed
 from sim.workload import Violation
-from slices import seeds
+from support.slices import seeds
 
 SEEDS = seeds("PSDB_SHARDED_SEEDS", 2, 4)
 SEEDS_UNTIL_FOUND = 40

@@ -10,7 +10,8 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_configsvr import routing, server, store
+from psdb_configsvr import server
+from psdb_configsvr.catalog import routing, store
 from psdb_shardsvr.sharding import recipient
 from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
 from sim.client import ConnectionLost, SimClient

@@ -16,7 +16,7 @@ from psdb_shardsvr.change_streams.stream import ChangeStreamSource
 from sim.loop import SimulationError
 from sim.stream_consumers import StreamScenario
 from sim.workload import Violation
-from slices import seeds
+from support.slices import seeds
 
 SEEDS = seeds("PSDB_STREAM_SEEDS", 1, 2)
 SEEDS_UNTIL_FOUND = 40

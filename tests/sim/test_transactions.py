@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from psdb_store.records.versions import View
+from psdb_store.records.mvcc import View
 from sim.transaction_workload import TransactionScenario
 from sim.workload import Violation
-from slices import seeds
+from support.slices import seeds
 
 SEEDS = seeds("PSDB_TRANSACTION_SEEDS", 1, 3)
 

@@ -11,7 +11,7 @@ from psdb_world.log import make_logger
 from psdb_world.ports import Random, World
 from sim.loop import OWNER, WORLD_OUTSIDE, SimLoop, SimulationError
 from sim.network import Fabric
-from simdisk import SimDisk
+from support.simdisk import SimDisk
 
 EPOCH_MS = 1_700_000_000_000
 LINES_KEPT = 1024

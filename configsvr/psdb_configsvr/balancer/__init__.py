@@ -1,0 +1,1 @@
+"""The balancer, which moves chunks so that shards hold similar amounts of data."""

@@ -1,0 +1,1 @@
+"""The sharding catalog: shards, databases, chunks and zones in the `config` database."""

@@ -1,0 +1,1 @@
+"""Cluster-wide DDL operations, each run by a recoverable coordinator."""

@@ -1,0 +1,1 @@
+"""Chunk migration, as coordinated by the config server."""

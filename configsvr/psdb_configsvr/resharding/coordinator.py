@@ -1,0 +1,224 @@
+"""A resharding: a successor of the collection is filled, and takes its place.
+
+- `cloning`: the successor is made on its shards and follows the collection until little is left.
+  Then the collection's section closes on all shards, the rest is brought, and one entry gives the
+  catalogue the new row, chunks and zones. An attempt that fails is fenced, and its successor
+  dropped. After a failover of the config servers or of a recipient another one begins.
+- `committing`: every shard puts the successor in the collection's place, and opens its section.
+
+Invariants: until the commit nobody reads the successor, and nothing of the collection changes for
+it. At the commit the donors own what they owned when the attempt began, with the same options and
+indexes. An abort and the commit exclude each other: both are written to the same document.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from bson.binary import Binary
+from bson.int64 import Int64
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import KeyPattern
+from psdb_base.shard_versions import lineage
+from psdb_base.values import Document
+from psdb_configsvr.catalog import chunks, routing, store, zones
+from psdb_configsvr.ddl import participants, time_series
+from psdb_configsvr.ddl.initial_chunks import Part
+from psdb_configsvr.ddl.key_indexes import index_for, usable_index
+from psdb_configsvr.resharding import layout
+from psdb_configsvr.resharding.source import Source, ownership
+from psdb_configsvr.resharding.transfer import Transfer
+from psdb_shardsvr.resharding.recipient import temporary_ns
+from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError, Kind, Phase
+
+_ATTEMPTS: Final = 100
+_FOLLOW_SECONDS: Final = 0.1
+_MOVED: Final = 2
+"""The first major version: above 1 shards refuse snapshots from before they got their part."""
+_PASSING: Final = (
+    Code.CAPPED_POSITION_LOST, Code.CONFLICTING_OPERATION_IN_PROGRESS, Code.LOCK_BUSY,
+    Code.FAILED_TO_SATISFY_READ_PREFERENCE,
+)
+_KEPT: Final = (
+    "enableAutoMerge", "maxChunkSizeBytes", "noBalance", chunks.PERMITTED, "timeseriesFields",
+)
+
+
+class Resharding(Coordinator):
+    """One resharding. Its document has the arguments, and as `provenance` the command's name."""
+
+    _transfer: Transfer | None = None
+    _state = "initializing"
+
+    async def is_needed(self) -> bool:
+        """See that the command fits the collection; False when this is as it is asked for."""
+        asked, row = self.document, store.find(self.member, "collections", self.ns)
+        _check_kind(asked["provenance"], self.ns, row)
+        source = await Source.look_up(self.member, self.ns)
+        if asked.get("unsplittable"):
+            there = [{"shard": shard} for shard in source.parts]
+            if not chunks.is_sharded(row) and asked.get("shardDistribution", there) == there:
+                return False
+        elif row is not None and chunks.is_sharded(row):
+            same = list(row["key"].items()) == list(asked["key"].items())
+            repeated = asked.get("reshardingUUID", False) == row.get("reshardingUUID")
+            if same and (repeated or not asked.get("forceRedistribution")):
+                return False
+            if "zones" not in asked and zones.zones_of(self.member, self.ns):
+                raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
+        if row is not None:
+            chunks.check_may_migrate(row)
+        return True
+
+    async def clone(self) -> None:
+        """Make an attempt; another one follows what may be over soon."""
+        try:
+            await self._attempt()
+        except MongoError as error:
+            if error.code in _PASSING:
+                raise GivenUpError from error
+            raise
+
+    async def _attempt(self) -> None:
+        member = self.member
+        self._enter("initializing")
+        source = await Source.look_up(member, self.ns)
+        definition = self._definition(source)
+        parts = await layout.lay_out(member, source, self.document)
+        attempt = await self.new_attempt(blocked=[row["_id"] for row in store.shards(member)])
+        self._transfer = transfer = Transfer(source, attempt, self.document["key"], parts)
+        await participants.check_upgraded(self)
+        for shard in sorted({source.primary, *transfer.recipients}):
+            await participants.command_on(member, shard, {
+                "_shardsvrReshardBegin": 1, "id": attempt, "ns": self.ns, **definition,
+            })
+        await self._follow(transfer)
+        await transfer.give_sessions()  # most of them, while nobody waits
+        self._enter("blocking-writes")
+        await participants.close_sections(self, attempt, self.ns)
+        await transfer.finish()
+        now = await Source.look_up(member, self.ns)
+        await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
+        if _shape(now) != _shape(source) or ownership(member, self.ns) != source.owned:
+            raise GivenUpError
+        if any(part["building"] for part in now.parts.values()):
+            raise GivenUpError
+        participants.check_not_fenced(member, attempt)
+        participants.check_there(member, transfer.recipients)
+        self._enter("committing")
+        self._commit(source, attempt, parts)
+
+    def _enter(self, state: str) -> None:
+        if self.document.get("aborted"):
+            raise MongoError(Code.RESHARD_COLLECTION_ABORTED, "resharding operation was aborted")
+        self._state = state
+
+    def _definition(self, source: Source) -> Document:
+        """Return options and indexes of the successor, which has one for its key."""
+        definition, pattern = source.definition, KeyPattern(self.document["key"])
+        if not self.document.get("unsplittable"):
+            time_series.check_key(pattern, definition["options"].get("timeseries"))
+            if not usable_index(self.ns, pattern, source.first, unique=False):
+                definition["indexes"].append(index_for(pattern, source.first))
+        return definition
+
+    async def _follow(self, transfer: Transfer) -> None:
+        """Copy until the successor has caught up, or somebody does not want to wait for that."""
+        while True:
+            self._enter("applying" if transfer.cloned else "cloning")
+            caught_up = await transfer.step()
+            least = self.member.parameters["reshardingMinimumOperationDurationMillis"]
+            if (transfer.cloned and self.document.get("hurried")) or (
+                caught_up and self.op.elapsed_ms() >= least
+            ):
+                return
+            await asyncio.sleep(_FOLLOW_SECONDS if caught_up else 0)
+
+    def _commit(self, source: Source, attempt: Binary, parts: list[Part]) -> None:
+        member, ns, asked = self.member, self.ns, self.document
+        old = store.find(member, "collections", ns) or {"uuid": source.first["uuid"]}
+        row: Document = {
+            "_id": ns, **chunks.new_epoch(member), "uuid": attempt, "key": asked["key"],
+            "unique": bool(asked.get("unique")), "noBalance": False, "firstUUID": lineage(old),
+            **{name: old[name] for name in _KEPT if name in old},
+            **{name: asked[name] for name in ("reshardingUUID", "unsplittable") if name in asked},
+        }
+        made = [
+            chunks.make_chunk(member, attempt, *part, Timestamp(_MOVED, at), row["timestamp"])
+            for at, part in enumerate(parts)
+        ]
+        event: Document = {
+            "uuid": old["uuid"], "at": row["timestamp"], "reshardUUID": attempt,
+            "shardKey": row["key"], "oldShardKey": old.get("key", row["key"]), "unique": False,
+        }
+        self.end_phase(
+            [
+                ("collections", row), *(("chunks", chunk) for chunk in made),
+                *(("tags", tag) for tag in layout.zone_rows(asked)),
+                (routing.OUTCOMES, routing.outcome_row(member, attempt, "committed", ns)),
+            ],
+            zones.with_chunks(member, ns),
+            replacement={
+                "from": temporary_ns(ns, attempt), "to": ns, "uuid": attempt, "event": event,
+            },
+        )
+
+    async def take_back(self) -> None:
+        """Fence the last attempt, open the sections, have its successor dropped."""
+        attempt = self.document.get("attempt")
+        if attempt is not None:
+            self._state = "aborting"
+            await routing.fence(self.member, attempt)
+            await participants.unblock(self)
+            await participants.tell_all(
+                self, {"_shardsvrReshardDiscard": 1, "id": attempt, "ns": self.ns}
+            )
+
+    async def release(self) -> None:
+        """Have every shard put the successor in its place."""
+        self._state = "committing"
+        asked = self.document
+        await participants.open_sections(self, asked["attempt"], self.ns)
+        await store.note(self.member, f"{asked['provenance']}.end", self.ns, {"key": asked["key"]})
+
+    def describe(self) -> Document:
+        """Return its own fields of a `currentOp` row."""
+        asked = self.document
+        return {
+            **super().describe(), "provenance": asked["provenance"],
+            "originatingCommand": {"reshardCollection": self.ns, "key": asked["key"]},
+            "coordinatorState": self._state,
+            "totalOperationTimeElapsedSecs": Int64(self.op.elapsed_ms() // 1000),
+            **({} if self._transfer is None else self._transfer.progress()),
+        }
+
+
+def _check_kind(command: str, ns: str, row: Document | None) -> None:
+    if command == "moveCollection":
+        if chunks.is_sharded(row):
+            raise MongoError(
+                Code.NAMESPACE_NOT_FOUND,
+                "MoveCollection can only be called on an unsharded collection.",
+            )
+    elif row is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Expected collection {ns} to be tracked")
+    elif command == "reshardCollection" and not chunks.is_sharded(row):
+        raise MongoError(Code.NAMESPACE_NOT_SHARDED, "Collection has to be a sharded collection.")
+
+
+def _shape(source: Source) -> list[Any]:
+    return [(part["uuid"], part["options"], part["indexes"]) for part in source.parts.values()]
+
+
+RESHARD = Kind(
+    "reshardCollection", "ReshardingCoordinator", store.COORDINATORS,
+    (
+        Phase("cloning", Resharding.clone, undo=Resharding.take_back, attempts=_ATTEMPTS),
+        Phase("committing", Resharding.release),
+    ),
+    begin=Resharding.is_needed, make=Resharding,
+    locks=lambda document: (document["_id"].partition(".")[0], document["_id"]),
+)

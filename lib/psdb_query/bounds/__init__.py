@@ -1,0 +1,1 @@
+"""Index bounds: the key ranges that a filter can match."""

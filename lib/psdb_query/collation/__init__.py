@@ -1,0 +1,1 @@
+"""Collations: locale-aware string comparison through sort keys."""

@@ -1,0 +1,1 @@
+"""Calendar arithmetic, time zones, and the parsing and formatting of dates."""

@@ -1,0 +1,155 @@
+"""Relative times in date strings: `+2 days`, `first monday of`, `last day of`, `next week`."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from psdb_query.dates import calendar
+from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
+
+AMOUNTS: Final = {
+    "eight": 8, "eighth": 8, "eleventh": 11, "fifth": 5, "first": 1, "fourth": 4, "last": -1,
+    "next": 1, "ninth": 9, "previous": -1, "second": 2, "seventh": 7, "sixth": 6, "tenth": 10,
+    "third": 3, "this": 0, "twelfth": 12,
+}  # fmt: skip
+DAYS: Final = {
+    "sunday": 0, "monday": 1, "tuesday": 2, "wednesday": 3, "thursday": 4, "friday": 5,
+    "saturday": 6,
+}  # fmt: skip
+_SPANS: Final = {
+    "msec": 1, "millisecond": 1, "ms": 1, "sec": MS_SECOND, "second": MS_SECOND, "min": MS_MINUTE,
+    "minute": MS_MINUTE, "hour": MS_HOUR,
+}  # fmt: skip
+_DAY_SPANS: Final = {"day": 1, "week": 7, "fortnight": 14, "forthnight": 14}
+_MONTH_SPANS: Final = {"month": 1, "year": 12}
+_NOTHING: Final = frozenset(("microsecond", "usec"))
+UNITS: Final = sorted(
+    [
+        *(f"{unit}s?" for unit in (*_SPANS, *_DAY_SPANS, *_MONTH_SPANS, *_NOTHING, "weekday")
+          if unit != "week"),
+        "weeks", *(f"{day}s?" for day in DAYS), *(day[:3] for day in DAYS),
+    ],
+    key=len, reverse=True,
+)  # fmt: skip
+"""Patterns of the words, the longest first; a single `week` only follows some of them."""
+_WORD: Final = re.compile(r"[^ \t,;:/.()-]+")
+
+
+def day_of_week(word: str) -> int | None:
+    """Return 0 for Sunday to 6 for Saturday; names may be cut to three letters."""
+    found = (number for name, number in DAYS.items() if name[:3] == word[:3])
+    return next(found, None)
+
+
+@dataclass(slots=True)
+class Relative:
+    """What is added to the date in the end.
+
+    Attributes:
+        ms: Of hours and less.
+        days: Days and weeks.
+        months: Months and years.
+        weekday: A day of the week to go to, from Sunday, 0.
+        behavior: 0: the next one after the day; 1: the day itself counts; 2: that of the same week.
+        edge: 1 for the first day of the month, -1 for the last.
+        nth: Which day of the week of the month: its number (-1: the last) and the weekday.
+        workdays: Days without Saturdays and Sundays.
+
+    """
+
+    ms: int = 0
+    days: int = 0
+    months: int = 0
+    weekday: int | None = None
+    behavior: int = 0
+    edge: int = 0
+    nth: tuple[int, int] | None = None
+    workdays: int | None = None
+
+    def add(self, amount: int, text: str, behavior: int = 1) -> bool:
+        """Add an amount of the unit that a text begins with; tell whether the time is reset."""
+        match = _WORD.search(text)
+        unit = match[0].lower() if match else ""
+        single = unit.removesuffix("s") if unit != "ms" else unit
+        if single in _SPANS:
+            self.ms += amount * _SPANS[single]
+        elif single in _DAY_SPANS:
+            self.days += amount * _DAY_SPANS[single]
+        elif single in _MONTH_SPANS:
+            self.months += amount * _MONTH_SPANS[single]
+        elif single == "weekday":
+            self.workdays = (self.workdays or 0) + amount
+            return True
+        elif (weekday := day_of_week(unit)) is not None:
+            self.days += (amount - 1 if amount > 0 else amount) * 7
+            self.weekday, self.behavior = weekday, behavior
+            return True
+        return False
+
+    def invert(self) -> None:
+        """Turn all amounts around, as `ago` does."""
+        self.ms, self.days, self.months = -self.ms, -self.days, -self.months
+        self.workdays = None if self.workdays is None else -self.workdays
+        if self.weekday is not None:
+            self.weekday = -self.weekday or -7
+
+    def moved(self, local: int) -> int:
+        """Return a local time in milliseconds, moved."""
+        if self.weekday is not None:
+            local += self._to_weekday(local // MS_DAY) * MS_DAY
+        days, time = divmod(local, MS_DAY)
+        year, month, day = calendar.civil_from_days(days)
+        month += self.months
+        day += self.days
+        if self.edge:
+            month, day = (month, 1) if self.edge > 0 else (month + 1, 0)
+        local = calendar.join(year, month, day, 0, 0, 0, time + self.ms)
+        if self.nth is not None:
+            local = self._nth_weekday(local)
+        if self.workdays is not None:
+            local += _workdays(local // MS_DAY, self.workdays) * MS_DAY
+        return local
+
+    def _to_weekday(self, days: int) -> int:
+        assert self.weekday is not None
+        current = calendar.weekday(days) - 1
+        if self.behavior == 2:
+            wanted = self.weekday
+            if current == 0 and wanted != 0:
+                wanted -= 7
+            elif wanted == 0 and current != 0:
+                wanted = 7
+            return wanted - current
+        ahead = self.weekday - current
+        if (self.days < 0 and ahead < 0) or (self.days >= 0 and ahead <= -self.behavior):
+            ahead += 7
+        return ahead if self.weekday >= 0 else -(7 - (abs(self.weekday) - current))
+
+    def _nth_weekday(self, local: int) -> int:
+        assert self.nth is not None
+        number, weekday = self.nth
+        days, time = divmod(local, MS_DAY)
+        year, month, _ = calendar.civil_from_days(days)
+        if number > 0:
+            first = calendar.days_from_civil(year, month, 1)
+            first += (weekday - (calendar.weekday(first) - 1)) % 7 + (number - 1) * 7
+        else:
+            carried, index = divmod(month, 12)
+            first = calendar.days_from_civil(year + carried, index + 1, 1) - 1
+            first -= (calendar.weekday(first) - 1 - weekday) % 7 + (-number - 1) * 7
+        return first * MS_DAY + time
+
+
+def _workdays(days: int, amount: int) -> int:
+    """Return how many days are so many workdays; 0 goes on to one where the day is none."""
+    step = 1 if amount >= 0 else -1
+    weeks, rest = divmod(abs(amount), 5)
+    moved = weeks * 7 * step
+    while calendar.iso_weekday(days + moved) > 5:
+        moved -= step if amount else -step
+    while rest:
+        moved += step
+        rest -= calendar.iso_weekday(days + moved) <= 5
+    return moved

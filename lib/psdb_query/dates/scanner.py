@@ -1,0 +1,459 @@
+"""Date strings without a given format: ISO 8601, the common written forms, and relative times.
+
+The text is cut from left to right; at each place the form that matches most of it counts, of equal
+ones the first in the table. Each of date, time and zone may occur once.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import cache
+from typing import Final
+
+from psdb_query.dates import calendar
+from psdb_query.dates.parse_state import MONTHS, Reading, bytes_of, month_number
+from psdb_query.dates.relative import AMOUNTS, DAYS, UNITS, Relative, day_of_week
+from psdb_query.dates.timezones import Zone
+from psdb_query.dates.zone_names import read_zone
+
+_PARTS: Final = {
+    "SPACE": r"[ \t]+",
+    "SEPS": r"[ \t.-]*",
+    "HOUR": "(?:2[0-4]|[01]?[0-9])",
+    "HOURLZ": "(?:2[0-4]|[01][0-9])",
+    "HOUR12": "(?:1[0-2]|0?[1-9])",
+    "MINUTE": "(?:[0-5]?[0-9])",
+    "MINUTELZ": "(?:[0-5][0-9])",
+    "SECOND": "(?:60|[0-5]?[0-9])",
+    "SECONDLZ": "(?:60|[0-5][0-9])",
+    "HALF": r"(?:[ap]\.?m\.?[\0\t ])",
+    "MONTH": "(?:1[0-2]|0?[0-9])",
+    "MONTHLZ": "(?:1[0-2]|0[0-9])",
+    "DAY": "(?:3[01]|[0-2]?[0-9])",
+    "DAYLZ": "(?:3[01]|[0-2][0-9])",
+    "YEAR4": "(?:[0-9]{4})",
+    "YEAR": "(?:[0-9]{1,4})",
+    "SUFFIX": "(?:st|nd|rd|th)?",
+    "ABBR": "(?:" + "|".join(["sept", *(name[:3] for name in MONTHS)]) + ")",
+    "NAME": "(?:" + "|".join([*MONTHS, "sept", *(name[:3] for name in MONTHS)])
+    + "|(?-i:VIII|XII|III|VII|IX|IV|VI|XI|II|X|V|I))",
+    "OFFSET": "(?:(?:GMT)?[+-](?:HOURLZ:MINUTELZ:SECONDLZ|HOURLZMINUTELZSECONDLZ"
+    "|HOUR(?::?MINUTE)?))",
+    "ZONE": r"(?:(?-i:[A-Z][a-z]+(?:[_/][A-Za-z]+)+)|\(?[a-z]{1,6}\)?)",
+    "AMOUNT": "(?:" + "|".join(sorted(AMOUNTS, key=len, reverse=True)) + ")",
+    "UNIT": "(?:" + "|".join(UNITS) + ")",
+    "WEEKDAY": "(?:" + "|".join([*(f"{day}s?" for day in DAYS), *(day[:3] for day in DAYS)]) + ")",
+}
+_PART: Final = re.compile("|".join(sorted(_PARTS, key=len, reverse=True)))
+
+
+@cache
+def _pattern(text: str) -> re.Pattern[str]:
+    while _PART.search(text):
+        text = _PART.sub(lambda match: _PARTS[match[0]], text)
+    return re.compile(text, re.IGNORECASE)
+
+
+_WIDE_SPACE: Final = "\xc2\xa0"
+"""The bytes of a space that does not break a line."""
+
+
+class _Scan:
+    """One pass over a text."""
+
+    def __init__(self, text: str) -> None:
+        self.text = bytes_of(text).replace(_WIDE_SPACE, "  ") + "\0\0"
+        self.found = Reading(text)
+        self.relative: Relative | None = None
+        self.at = 0
+        self.dates = self.times = self.zones = 0
+
+    def run(self) -> None:
+        """Read to the end."""
+        while True:
+            end, action, match = self._next()
+            if match is None:
+                char = self.text[self.at]
+                if char == "\0" or char == "\n":
+                    self.found.check(self.at + 1, dated=self.dates > 0)
+                    return
+                if char not in " .,\t":
+                    self.complain("Unexpected character")
+                self.at += 1
+                continue
+            action(self, match[0])
+            self.at = end
+
+    def _next(self) -> tuple[int, _Action, re.Match[str] | None]:
+        best: tuple[int, _Action, re.Match[str] | None] = (self.at, _nothing, None)
+        for pattern, action in _FORMS:
+            match = _pattern(pattern).match(self.text, self.at)
+            if match is not None and match.end() > best[0]:
+                best = (match.end(), action, match)
+        return best
+
+    def complain(self, message: str, *, warning: bool = False) -> None:
+        """Note a fault of the token that is read."""
+        kept = self.found.warnings if warning else self.found.errors
+        kept.append((self.at, message, self.text[self.at]))
+
+    def begin_date(self) -> bool:
+        """Tell whether a date may come."""
+        self.dates += 1
+        if self.dates > 1:
+            self.complain("Double date specification")
+        return self.dates == 1
+
+    def begin_time(self) -> bool:
+        """Tell whether a time may come."""
+        self.times += 1
+        if self.times > 1:
+            self.complain("Double time specification")
+        return self.times == 1
+
+    def forget_time(self) -> None:
+        """Let the time be midnight, and another one may come."""
+        self.times = 0
+        self.found.set_time(0)
+
+    def begin_zone(self) -> bool:
+        """Tell whether a zone may come."""
+        self.zones += 1
+        if self.zones > 1:
+            self.complain("Double timezone specification", warning=self.zones == 2)
+        return self.zones == 1
+
+    def add_relative(self) -> Relative:
+        """Return the relative time."""
+        if self.relative is None:
+            self.relative = Relative()
+        return self.relative
+
+    def take_zone(self, text: str) -> None:
+        """Read a zone from a token."""
+        zone = read_zone(text, 0)
+        if zone.seconds is None:
+            self.complain("passing a time zone identifier as part of the string is not allowed")
+        self.found.zone = zone
+
+
+_Action = Callable[[_Scan, str], None]
+_NUMBER: Final = re.compile("[0-9]+")
+_LETTERS: Final = re.compile("[A-Za-z]+")
+
+
+def _nothing(_scan: _Scan, _text: str) -> None:
+    pass
+
+
+def _numbers(text: str) -> list[str]:
+    return _NUMBER.findall(text)
+
+
+def _year(text: str) -> int:
+    year = int(text)
+    return year if len(text) >= 4 or year >= 100 else year + (2000 if year < 70 else 1900)
+
+
+def _month_of(text: str) -> int:
+    """Return the number of the first month that a text names."""
+    return next(found for word in _LETTERS.findall(text) if (found := month_number(word)))
+
+
+def _date(order: str) -> _Action:
+    """Return what reads a date: `y`, `m`, `d` are its numbers in order, `M` is a month's name."""
+
+    def read(scan: _Scan, text: str) -> None:
+        if not scan.begin_date():
+            return
+        numbers = iter(_numbers(text))
+        parts = {part: next(numbers, None) for part in order if part != "M"}
+        month = _month_of(text) if "M" in order else int(parts["m"] or 0)
+        year, day = parts.get("y"), parts.get("d", "1")
+        scan.found.set_date(_year(year) if year else None, month, int(day or 1))
+
+    return read
+
+
+def _packed_date(scan: _Scan, text: str) -> None:
+    if scan.begin_date():
+        scan.found.set_date(int(text[:4]), int(text[4:6]), int(text[6:8]))
+
+
+def _signed_date(scan: _Scan, text: str) -> None:
+    if scan.begin_date():
+        year, month, day = map(int, _numbers(text))
+        scan.found.set_date(-year if text[0] == "-" else year, month, day)
+
+
+def _day_of_year(scan: _Scan, text: str) -> None:
+    # The day is not carried over into its month, so that only those of January exist.
+    if scan.begin_date():
+        scan.found.set_date(int(text[:4]), 1, int(text[-3:]))
+
+
+def _iso_week(scan: _Scan, text: str) -> None:
+    if scan.begin_date():
+        digits = "".join(_numbers(text))
+        year, week, day = int(digits[:4]), int(digits[4:6]), int(digits[6:] or 1)
+        scan.found.set_date(year, 1, 1)
+        days = calendar.first_iso_monday(year) + (week - 1) * 7 + day - 1
+        scan.add_relative().days += days - calendar.days_from_civil(year, 1, 1)
+
+
+def _millisecond(digits: str) -> int:
+    return int(digits[:3].ljust(3, "0"))
+
+
+def _half(text: str, hour: int) -> int:
+    """Return the hour of 24, where a text says `am` or `pm`."""
+    match = re.search(r"([ap])\.?m", text, re.IGNORECASE)
+    if match is None:
+        return hour
+    return hour % 12 + (12 if match[1].lower() == "p" else 0)
+
+
+def _time(scan: _Scan, text: str) -> None:
+    if scan.begin_time():
+        hour, minute, second, fraction = (_numbers(text) + ["0"] * 3)[:4]
+        scan.found.set_time(
+            _half(text, int(hour)), int(minute), int(second), _millisecond(fraction)
+        )
+
+
+def _packed_time(scan: _Scan, text: str) -> None:
+    digits = text.lstrip("tT")
+    if len(digits) == 6:
+        if scan.begin_time():
+            scan.found.set_time(int(digits[:2]), int(digits[2:4]), int(digits[4:]))
+    elif not scan.times:
+        # MongoDB's reader leaves the fraction unset, which counts as some ten seconds less.
+        scan.times += 1
+        fraction = scan.found.millisecond
+        scan.found.set_time(
+            int(digits[:2]), int(digits[2:]), 0, _UNSET_MS if fraction is None else fraction
+        )
+    elif scan.times == 1:
+        scan.times += 1
+        scan.found.year = int(digits)
+    else:
+        scan.complain("Double time specification")
+
+
+_UNSET_MS: Final = -10_000
+
+
+def _whole(scan: _Scan, text: str) -> None:
+    """Read year, month, day, hour, minute, second and fraction."""
+    if scan.begin_time() and scan.begin_date():
+        text = text.upper()
+        digits = "".join(_numbers(text)) if "-" not in text and ":" not in text[:5] else ""
+        parts = _numbers(text)
+        if digits and "T" in text:
+            clock = text[9:].replace(":", "")
+            parts = [text[:4], text[4:6], text[6:8], clock[:2], clock[2:4], clock[4:6]]
+        year, month, day, hour, minute, second = map(int, parts[:6])
+        scan.found.set_date(year, month, day)
+        fraction = parts[6] if "." in text else "0"
+        scan.found.set_time(hour, minute, second, _millisecond(fraction))
+        if "." in text and (zone := re.search(r"\.[0-9]+([^0-9].*)", text)):
+            scan.take_zone(zone[1])
+
+
+def _common_log(scan: _Scan, text: str) -> None:
+    if scan.begin_time() and scan.begin_date():
+        day, year, hour, minute, second = map(int, _numbers(text)[:5])
+        scan.found.set_date(year, _month_of(text), day)
+        scan.found.set_time(hour, minute, second)
+        scan.take_zone(text.rpartition(" ")[2])
+
+
+def _day_and_time(scan: _Scan, text: str) -> None:
+    if scan.begin_date():
+        day, *time = _numbers(text)
+        scan.found.set_date(None, _month_of(text), int(day))
+        _time(scan, text[text.index(day) + len(day) :] if time else "0")
+
+
+def _lone_year(scan: _Scan, text: str) -> None:
+    scan.found.year = int(text)
+
+
+def _lone_month(scan: _Scan, text: str) -> None:
+    if scan.begin_date():
+        scan.found.set_date(scan.found.year, _month_of(text), scan.found.day or 0)
+
+
+def _zone(scan: _Scan, text: str) -> None:
+    if scan.begin_zone():
+        scan.take_zone(text)
+
+
+def _epoch(scan: _Scan, text: str) -> None:
+    seconds, _, fraction = text[1:].partition(".")
+    scan.dates = scan.times = 0
+    if scan.begin_zone():
+        scan.found.set_date(1970, 1, 1)
+        scan.found.set_time(0)
+        scan.found.zone = read_zone("+0", 0)
+        sign = -1 if seconds[0] == "-" else 1
+        scan.add_relative().ms += int(seconds) * 1000 + sign * _millisecond(fraction or "0")
+
+
+def _today(days: int) -> _Action:
+    def read(scan: _Scan, _text: str) -> None:
+        scan.forget_time()
+        scan.add_relative().days += days
+
+    return read
+
+
+def _noon(scan: _Scan, _text: str) -> None:
+    scan.forget_time()
+    scan.times = 1
+    scan.found.set_time(12)
+
+
+def _edge_of_month(scan: _Scan, text: str) -> None:
+    scan.forget_time()
+    scan.add_relative().edge = -1 if text[0] in "lL" else 1
+
+
+def _around_hour(scan: _Scan, text: str) -> None:
+    scan.forget_time()
+    scan.times = 1
+    hour = _half(text, int(_numbers(text)[0]))
+    if text[0] in "bB":
+        scan.found.set_time(hour, 15)
+    else:
+        scan.found.set_time(hour - 1, 45)
+
+
+def _nth_weekday(scan: _Scan, text: str) -> None:
+    amount, day, _ = text.lower().split()
+    scan.forget_time()
+    weekday = day_of_week(day)
+    assert weekday is not None
+    scan.add_relative().nth = (AMOUNTS[amount], weekday)
+
+
+def _weekday(scan: _Scan, text: str) -> None:
+    relative = scan.add_relative()
+    scan.forget_time()
+    relative.weekday = day_of_week(text.lower())
+    if relative.behavior != 2:
+        relative.behavior = 1
+
+
+def _relative_words(scan: _Scan, text: str) -> None:
+    amount, _, unit = text.lower().replace("\t", " ").partition(" ")
+    relative = scan.add_relative()
+    if relative.add(AMOUNTS.get(amount, 0), unit, 0 if amount != "this" else 1):
+        scan.forget_time()
+
+
+def _relative_week(scan: _Scan, text: str) -> None:
+    relative = scan.add_relative()
+    relative.add(AMOUNTS[text.lower().split()[0]], "week")
+    relative.behavior = 2
+    if relative.weekday is None:
+        relative.weekday = 1
+
+
+_SIGNED: Final = re.compile(r"([+-]*)[ \t]*([0-9]+)[ \t]*(.*)", re.DOTALL)
+
+
+def _relative(scan: _Scan, text: str) -> None:
+    match = _SIGNED.match(text)
+    assert match is not None
+    amount = int(match[2]) * (-1 if "-" in match[1] else 1)
+    scan.add_relative().add(amount, match[3])
+
+
+def _ago(scan: _Scan, _text: str) -> None:
+    scan.add_relative().invert()
+
+
+_FORMS: Final[tuple[tuple[str, _Action], ...]] = (
+    ("yesterday", _today(-1)),
+    ("now", _nothing),
+    ("noon", _noon),
+    ("midnight|today", _today(0)),
+    ("tomorrow", _today(1)),
+    (r"@-?[0-9]+(?:\.[0-9]{0,6})?", _epoch),
+    ("(?:first|last) day of", _edge_of_month),
+    ("(?:back|front) of HOUR(?:(?:SPACE)?HALF)?", _around_hour),
+    ("AMOUNTSPACEWEEKDAYSPACEof", _nth_weekday),
+    ("HOUR12(?:[:.]MINUTELZ|[:.]MINUTE[:.]SECONDLZ)?(?:SPACE)?HALF", _time),
+    (r"HOUR12:MINUTELZ:SECONDLZ[:.][0-9]+HALF", _time),
+    (r"t?HOUR[:.]MINUTE(?:[:.]SECOND(?:\.[0-9]+)?)?|tHOUR", _time),
+    ("t?HOURLZMINUTELZ(?:SECONDLZ)?", _packed_time),
+    ("MONTH/DAY(?:/YEAR)?", _date("mdy")),
+    ("[+-]?YEAR4-MONTHLZ-DAYLZ|[+-][0-9]{5,19}-MONTHLZ-DAYLZ", _signed_date),
+    ("YEAR4/MONTHLZ/DAYLZ/?|YEAR4/MONTH/DAY", _date("ymd")),
+    ("YEAR4-MONTH", _date("ym")),
+    ("YEAR-MONTH-DAY", _date("ymd")),
+    ("DAYSUFFIXSEPSNAMESEPSYEAR", _date("dMy")),
+    (r"DAY[.\t-]MONTH[.-]YEAR4|DAY[.\t]MONTH\.[0-9]{2}", _date("dmy")),
+    ("NAMESEPSYEAR4", _date("My")),
+    ("YEAR4SEPSNAME", _date("yM")),
+    (r"NAMESEPSDAY[,.stndrh\t ]+YEAR|NAMESEPSDAY(?:[,.stndrh\t ]+|\0)", _date("Mdy")),
+    ("DAYSUFFIXSEPSNAME", _date("dM")),
+    ("YEAR4MONTHLZDAYLZ", _packed_date),
+    (r"YEAR4-MONTHLZ-DAYLZ(?-i:T)HOURLZ:MINUTELZ:SECONDLZ\.[0-9]+OFFSET?", _whole),
+    ("YEAR4MONTHLZDAYLZ(?-i:T)HOUR:MINUTELZ:SECONDLZ|YEAR4MONTHLZDAYLZtHOURMINUTELZSECONDLZ",
+     _whole),
+    ("YEAR4-MONTH-DAY(?-i:T)HOUR:MINUTE:SECOND", _whole),
+    ("YEAR4:MONTHLZ:DAYLZ HOURLZ:MINUTELZ:SECONDLZ", _whole),
+    ("YEAR4[.-]?(?:36[0-6]|3[0-5][0-9]|[12][0-9]{2}|0[1-9][0-9]|00[1-9])", _day_of_year),
+    ("YEAR4-?(?-i:W)(?:5[0-3]|[1-4][0-9]|0[1-9])(?:-?[0-7])?", _iso_week),
+    ("ABBR-DAYLZ-YEAR", _date("Mdy")),
+    ("YEAR-ABBR-DAYLZ", _date("yMd")),
+    ("DAY/ABBR/YEAR4:HOURLZ:MINUTELZ:SECONDLZSPACEOFFSET", _common_log),
+    ("YEAR4", _lone_year),
+    ("ago", _ago),
+    ("WEEKDAY", _weekday),
+    ("(?:next|last|previous|this)SPACEweek", _relative_week),
+    ("(?:AMOUNT|UNIT)+SPACEUNIT", _relative_words),
+    ("NAME", _lone_month),
+    ("OFFSET|ZONE", _zone),
+    (r"NAMESEPSDAY(?:[,.stndrh\t ]+|\0)t?HOUR[:.]MINUTE(?:[:.]SECOND)?(?:(?:SPACE)?HALF)?",
+     _day_and_time),
+    (r"[+-]*[ \t]*[0-9]{1,13}(?:SPACE)?(?:UNIT|week)", _relative),
+)  # fmt: skip
+
+_PLAIN: Final = re.compile(
+    r"([0-9]{4})-(1[0-2]|0[1-9])-(2[0-8]|[01][0-9])"
+    r"(?:[Tt ]([01][0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9])(?:\.([0-9]+))?)?([Zz]?))?\Z"
+)
+"""What most dates look like; read without the search for the longest match."""
+_AROUND: Final = " \t\n\r\v\f\0\xa0"
+"""What does not count at either end."""
+
+
+def scan_date(text: str, zone: Zone) -> int:
+    """Read a date in any form; milliseconds since 1970.
+
+    Raises MongoError 241 ConversionFailure.
+    """
+    plain = _PLAIN.match(text)
+    if plain is not None and plain[3] != "00" and (zone.is_utc or not plain[8]):
+        year, month, day, hour, minute, second, fraction, _ = plain.groups()
+        local = calendar.join(
+            int(year), int(month), int(day), int(hour or 0), int(minute or 0), int(second or 0),
+            _millisecond(fraction or "0"),
+        )  # fmt: skip
+        return local if plain[8] else zone.instant(local)
+    return _scan(text, zone)
+
+
+def _scan(text: str, zone: Zone) -> int:
+    scan = _Scan(text)
+    scan.text = scan.text.strip(_AROUND) + "\0\0\0"
+    if scan.text[0] == "\0":
+        scan.complain("Empty string")
+        scan.found.check(0, dated=False)
+    scan.run()
+    moved = None if scan.relative is None else scan.relative.moved(scan.found.local())
+    return scan.found.instant(zone, moved)

@@ -1,0 +1,121 @@
+"""The stages behind `$changeStream`, run over one batch of events after the other.
+
+None of them remembers anything from one event to the next, so each batch has a run of its own,
+and a stream that waits for events holds nothing open.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.values import Document
+from psdb_query.context import CompileContext
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.stages.change_stream import SPLIT, ChangeStream, ChangeStreamStage, check_stages
+from psdb_query.stages.model import Run
+from psdb_query.stages.ports import Batch
+
+_SHOWN_DIGITS = 150
+
+
+class EventPipeline:
+    """A change stream's pipeline.
+
+    Attributes:
+        wanted: What its first stage asks for.
+        passes: Nothing stands behind the first stage.
+        splits: Events that are too large are split.
+
+    """
+
+    def __init__(
+        self, spec: list[Any], context: CompileContext, database: str, collection: str | None
+    ) -> None:
+        """Compile it.
+
+        Raises:
+            MongoError: As `compile_pipeline`, and 20 for stages that have no place here.
+
+        """
+        check_stages(spec)
+        whole = compile_pipeline(
+            spec, context, database=database, collection=collection, optimize=False
+        )
+        first = whole.stages[0]
+        assert isinstance(first, ChangeStreamStage)
+        self.wanted: ChangeStream = first.wanted
+        self._rest = compile_pipeline(
+            spec[1:], context, database=database, collection=collection or "", place="internal"
+        )
+        self.passes = not self._rest.stages
+        self.splits = SPLIT in spec[-1]
+
+    async def run(self, events: Batch, run: Run) -> Batch:
+        """Return what becomes of events.
+
+        Raises:
+            MongoError: 280 when a resume token is not what it was.
+
+        """
+        if self.passes or not events:
+            return events
+        shown = await self._run(events, run)
+        known = {event["_id"]["_data"] for event in events}
+        if not all(self._is_known(event, known) for event in shown):
+            for event in events:
+                for changed in await self._run([event], run):
+                    if not self._is_known(changed, {event["_id"]["_data"]}):
+                        raise _token_lost(event, changed)
+        return shown
+
+    async def _run(self, events: Batch, run: Run) -> Batch:
+        shown: Batch = []
+        async for batch in self._rest.run(_once(events), run):
+            shown += batch
+        return shown
+
+    def _is_known(self, event: Document, known: set[str]) -> bool:
+        token = event.get("_id")
+        if type(token) is not dict or len(token) != 1:
+            return False
+        return token.get("_data") in known or (self.splits and "splitEvent" in event)
+
+
+def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
+    """Raise 10334 for an event that is too large for a document, and was not split."""
+    if len(raw) > limit:
+        raise MongoError(
+            Code.BSON_OBJECT_TOO_LARGE,
+            f"BSONObj size: {len(raw)} (0x{len(raw):X}) is invalid. Size must be between 0 and "
+            f"{DOCUMENT_INTERNAL_BYTES_MAX}(16MB)",
+        )
+
+
+def with_document(event: Document, document: Document | None) -> Document:
+    """Put the full document where MongoDB has it, before the namespace."""
+    result: Document = {}
+    for name, value in event.items():
+        if name == "ns":
+            result["fullDocument"] = document
+        result[name] = value
+    return result
+
+
+async def _once(events: Batch) -> AsyncIterator[Batch]:
+    yield events
+
+
+def _token_lost(event: Document, changed: Document) -> MongoError:
+    data = event["_id"]["_data"]
+    shown = data if len(data) <= _SHOWN_DIGITS else f"{data[:_SHOWN_DIGITS]}..."
+    found = f"{{ _id: {changed['_id']!r} }}" if "_id" in changed else "{}"
+    return MongoError(
+        Code.CHANGE_STREAM_FATAL_ERROR,
+        "Encountered an event whose _id field, which contains the resume token, was modified by "
+        "the pipeline. Modifying the _id field of an event makes it impossible to resume the "
+        "stream from that point. Only transformations that retain the unmodified _id field are "
+        f'allowed. Expected: {{ _id: {{ _data: "{shown}" }} }} but found: {found}',
+    )

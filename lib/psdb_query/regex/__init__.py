@@ -1,0 +1,1 @@
+"""Regular expressions with PCRE syntax and a time limit."""

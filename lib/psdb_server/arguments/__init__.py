@@ -1,0 +1,1 @@
+"""Validation of command arguments, with MongoDB's errors."""

@@ -1,0 +1,121 @@
+"""`writeConcern`, read at one place for members, routers and the cluster's default.
+
+What is read has whole numbers, `w` as a number, the name of a mode, or `{tag: number}`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import text_of, type_name
+from psdb_server.arguments import numbers
+from psdb_server.arguments.fields import Field, FieldSet
+
+_MEMBERS_MAX: Final = 50
+_INT_MAX: Final = 2**31 - 1
+PROVENANCES: Final = (
+    "clientSupplied", "customDefault", "getLastErrorDefaults", "implicitDefault",
+    "internalWriteDefault",
+)
+"""Where a read or write concern may say that it comes from."""
+
+_FIELDS: Final = FieldSet(
+    "WriteConcernOptions",
+    (
+        Field("w"),
+        Field("j", "safe bool"),
+        Field("wtimeout"),
+        Field("fsync", "safe bool"),
+        Field("provenance", "string"),
+        Field("getLastError"),
+        Field("wOpTime"),
+        Field("wElectionId"),
+    ),
+)
+
+
+def check_provenance(value: str, owner: str) -> None:
+    """Raise 2 for an origin that there is not."""
+    if value not in PROVENANCES:
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"Enumeration value '{value}' for field '{owner}.provenance' is not a valid value.",
+        )
+
+
+def _members(w: Any) -> Any:
+    """Read `w`; null is the name of no mode."""
+    if w is None or type(w) is str:
+        if w is not None and "\0" in w:
+            raise MongoError(103742, f"illegal embedded NUL byte in write concern {w}")
+        return w or ""
+    if type(w) is dict:
+        return _tags(w)
+    if not numbers.is_number(w):
+        raise _refused(f"w has to be a number, string, or object; found: {type_name(w)}")
+    if numbers.is_nan(w):
+        raise _refused("w cannot be NaN")
+    number = numbers.taken(w, "WriteConcernOptions.w")
+    if not 0 <= number <= _MEMBERS_MAX:
+        raise _refused(
+            "w has to be a non-negative number and not greater than "
+            f"{_MEMBERS_MAX}; found: {number}"
+        )
+    return number
+
+
+def _tags(w: Document) -> Document:
+    if not w:
+        raise _refused("tagged write concern requires tags")
+    for name, value in w.items():
+        if not numbers.is_number(value):
+            raise _refused(
+                "tags must be a single level document with only number values; found: "
+                f"{name}: {text_of(value)}"
+            )
+    return {
+        name: max(-_INT_MAX - 1, min(numbers.taken(value, name), _INT_MAX))
+        for name, value in w.items()
+    }
+
+
+def _timeout_ms(wtimeout: Any) -> int:
+    """Read `wtimeout`; what is no number, or negative, is no limit."""
+    if not numbers.is_number(wtimeout):
+        return 0
+    milliseconds = numbers.taken(wtimeout, "WriteConcernOptions.wtimeout")
+    if milliseconds > _INT_MAX:
+        raise _refused("wtimeout must be a 32-bit integer")
+    return max(0, milliseconds)
+
+
+def _refused(message: str) -> MongoError:
+    return MongoError(Code.FAILED_TO_PARSE, message)
+
+
+_READ: Final[dict[str, Callable[[Any], Any]]] = {"w": _members, "wtimeout": _timeout_ms}
+
+
+def parse_write_concern(value: Any) -> Document:
+    """Read a write concern.
+
+    Raises:
+        MongoError: 14, 40415, 9 and 2, as MongoDB.
+
+    """
+    if type(value) is not dict:
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            f'"writeConcern" had the wrong type. Expected object, found {type_name(value)}',
+        )
+    concern = _FIELDS.parse(value)
+    if concern.get("fsync") and concern.get("j"):
+        raise _refused("fsync and j options cannot be used together")
+    if "provenance" in concern:
+        check_provenance(concern["provenance"], _FIELDS.owner)
+    return {
+        name: _READ[name](item) if name in _READ else item for name, item in concern.items()
+    }

@@ -1,0 +1,74 @@
+"""How a server reaches another engine: as a client, with a user's name and password (RFC 7677).
+
+The `host` of such a way is `client:LOGIN@` and the engine's own, so that whoever connects by a
+host needs nothing else. It is never shown.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from base64 import b64decode, b64encode
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Final
+from urllib.parse import parse_qsl, urlencode
+
+from psdb_base.values import Document
+from psdb_server.auth import scram
+from psdb_wire.handshake import Exchange, Greeting, answer_of, message_of
+
+PREFIX: Final = "client:"
+_SHA_256: Final = scram.MECHANISMS[scram.SHA_256]
+
+
+def client_host(host: str, login: Document) -> str:
+    """Return the `host` of the way to an engine; a login has `user`, `pwd` and `authSource`."""
+    return f"{PREFIX}{urlencode(login)}@{host}"
+
+
+def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Greeting]:
+    """Return the engine's own host, and how connections to it begin."""
+    text, _, plain = host.removeprefix(PREFIX).partition("@")
+    login = dict(parse_qsl(text, keep_blank_values=True))
+
+    def greet() -> Exchange:
+        hello = answer_of((yield message_of(1, {"isMaster": 1})))
+        if "user" in login:
+            try:
+                yield from _log_in(login, b64encode(scram.new_nonce(secrets)))
+            except (KeyError, ValueError):
+                raise scram.failed() from None
+        return hello
+
+    return plain, greet
+
+
+def _log_in(login: dict[str, str], nonce: bytes) -> Exchange:
+    db = login.get("authSource", "admin")
+    first = b"n=%b,r=%b" % (login["user"].replace("=", "=3D").replace(",", "=2C").encode(), nonce)
+    start: Document = {"saslStart": 1, "mechanism": _SHA_256.name, "payload": b"n,," + first}
+    reply = answer_of((yield message_of(2, start, db)))
+    challenge = bytes(reply["payload"])
+    said = dict(part.split(b"=", 1) for part in challenge.split(b","))
+    if not said[b"r"].startswith(nonce):
+        raise scram.failed()
+    key = _salted(login["pwd"], b64decode(said[b"s"]), int(said[b"i"]))
+    last = b"c=biws,r=" + said[b"r"]
+    whole, client_key = b",".join((first, challenge, last)), _SHA_256.mac(key, b"Client Key")
+    signature = _SHA_256.mac(_SHA_256.hash(client_key), whole)
+    proof = b64encode(bytes(a ^ b for a, b in zip(client_key, signature, strict=True)))
+    go_on: Document = {"saslContinue": 1, "conversationId": reply["conversationId"]}
+    reply = answer_of((yield message_of(3, {**go_on, "payload": last + b",p=" + proof}, db)))
+    expected = b"v=" + b64encode(_SHA_256.mac(_SHA_256.mac(key, b"Server Key"), whole))
+    if not hmac.compare_digest(bytes(reply["payload"]), expected):
+        raise scram.failed()
+    if not reply["done"]:
+        reply = answer_of((yield message_of(4, {**go_on, "payload": b""}, db)))
+    return reply
+
+
+@lru_cache(maxsize=16)
+def _salted(password: str, salt: bytes, iterations: int) -> bytes:
+    secret = scram.prepared(_SHA_256, "", password)
+    return hashlib.pbkdf2_hmac(_SHA_256.digest, secret, salt, iterations)

@@ -1,0 +1,102 @@
+"""Logging in by the certificate that a client has shown, and reading the server's own anew."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.certificates import Certificate, name_of
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.fields import Field
+from psdb_server.auth import scram
+from psdb_server.auth.accounts import EXTERNAL, Name
+from psdb_server.auth.entry import log_in, refused
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_wire.states import Peer
+from psdb_world.tls import TlsError
+
+MECHANISM: Final = "MONGODB-X509"
+
+
+async def authenticate(request: Request) -> Reply:
+    """Log in a user of `$external`, or a server of the cluster."""
+    mechanism = request.args["mechanism"]
+    if mechanism != MECHANISM:
+        reason = f"Received authentication for mechanism {mechanism} which is not enabled"
+        refused(request, Name(request.db, ""), reason)
+        raise scram.failed()
+    return await log_in_by(request, request.db, request.body.get("user"))
+
+
+async def log_in_by(request: Request, db: Any, user: Any) -> Document:
+    """Log in by the connection's certificate.
+
+    Args:
+        request: The command.
+        db: Where the user is looked for.
+        user: Whom the client says to be; the certificate tells it as well.
+
+    """
+    certificate = request.connection.certificate
+    name = "" if certificate is None else name_of(certificate.subject)
+    try:
+        if db != EXTERNAL:
+            raise MongoError(
+                Code.PROTOCOL_ERROR, "X.509 authentication must always use the $external database."
+            )
+        if certificate is None or user not in (None, "", name):
+            raise scram.failed()
+        if not _is_member(request, certificate):
+            await _log_in_user(request, Name(EXTERNAL, name))
+    except MongoError as error:
+        refused(request, Name(str(db), name), error.message)
+        raise
+    return {"dbname": EXTERNAL, "user": name}
+
+
+def _is_member(request: Request, certificate: Certificate) -> bool:
+    """Tell whether a certificate is another server's, and take its connection for that."""
+    tls = request.node.world.tls
+    if tls is None or not tls.is_member(certificate):
+        return False
+    if not tls.takes_membership:
+        raise scram.failed()
+    request.connection.greeted(Peer.SERVER)
+    return True
+
+
+async def _log_in_user(request: Request, name: Name) -> None:
+    document = await request.node.accounts.document(name)
+    if document is None:
+        raise MongoError(
+            Code.USER_NOT_FOUND, f'Could not find user "{name.name}" for db "{EXTERNAL}"'
+        )
+    await log_in(request, name, document.get("authenticationRestrictions") or [])
+
+
+async def rotate(request: Request) -> Reply:
+    """Read the certificates again; connections from now on have them."""
+    tls = request.node.world.tls
+    if tls is None:
+        raise MongoError(Code.INVALID_SSL_CONFIGURATION, "no TLS is configured")
+    try:
+        tls.rotate()
+    except TlsError as error:
+        raise MongoError(Code.INVALID_SSL_CONFIGURATION, str(error)) from None
+    request.log.bind(component="NETWORK").info(
+        4913400, "Successfully rotated X509 certificates.", message=request.args.get("message", ""),
+        subject=name_of(tls.certificate.subject),
+    )
+    return {}
+
+
+COMMANDS = (
+    Command(
+        "authenticate", authenticate, (Field("mechanism", "string", required=True),),
+        strict=False, quiet=True, api_v1=True, help="Log in by certificate.",
+    ),
+    Command(
+        "rotateCertificates", rotate, (Field("message", "string"),), admin_only=True,
+        help="Read the server's certificates again.",
+    ),
+)

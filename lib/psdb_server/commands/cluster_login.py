@@ -1,0 +1,70 @@
+"""The accepting side of the login between servers of a cluster; see `psdb_wire.handshake`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.fields import CHECKS, Field
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of
+from psdb_wire.states import Peer
+
+_LOGGED_SECONDS: Final = 60.0
+
+
+def claimed(request: Request) -> Document:
+    """Hear a hello that claims to be a server's; return the fields by which it is challenged."""
+    world, connection = request.node.world, request.connection
+    if not keys_of(world):
+        by_certificate = world.tls is not None and world.tls.takes_membership
+        # Where users are asked for, whoever claims it would be above all of them.
+        if not request.node.asks_users and not by_certificate:
+            connection.greeted(Peer.SERVER)
+        return {}
+    if world.takes_keyless and not request.args.get("clusterKey"):
+        connection.greeted(Peer.SERVER)
+        return {}
+    nonce = request.args.get("clusterNonce", b"")
+    if len(nonce) != NONCE_BYTES:
+        return {}  # of an earlier release, or no server at all
+    challenge = world.secrets(NONCE_BYTES)
+    connection.challenge = bytes(nonce) + challenge
+    return {"clusterNonce": Binary(challenge)}
+
+
+async def login(request: Request) -> Reply:
+    """Take the other side for a server of the cluster if it knows the key; 18 if it does not."""
+    world, connection = request.node.world, request.connection
+    proofs = [CHECKS["binary"](proof, "_psdbLogin.proofs") for proof in request.args["proofs"]]
+    nonces, connection.challenge = connection.challenge, b""
+    own = check_proofs(keys_of(world), nonces, proofs) if nonces else None
+    if own is None:
+        one_key = not keys_of(world) or not proofs
+        reason = "only one of the two servers has a key" if one_key else "the servers' keys differ"
+        _log(request, reason)
+        raise MongoError(Code.AUTHENTICATION_FAILED, f"Authentication failed: {reason}")
+    connection.greeted(Peer.SERVER)
+    return {"proof": Binary(own)}
+
+
+def _log(request: Request, reason: str) -> None:
+    """Say who was refused; servers try again and again, one line a minute is enough."""
+    node, now = request.node, request.node.world.clock.monotonic()
+    if now >= node.refusals_logged_again:
+        node.refusals_logged_again = now + _LOGGED_SECONDS
+        request.log.bind(component="ACCESS").warning(
+            20249, "Authentication failed", mechanism="keyFile", error=reason,
+            remote=request.connection.peer_name,
+        )
+
+
+COMMANDS = (
+    Command(
+        "_psdbLogin", login, (Field("proofs", "array", required=True),), admin_only=True,
+        quiet=True, help="Internal: prove to be a server of the cluster.",
+    ),
+)

@@ -1,0 +1,25 @@
+"""What `fsync` takes on every role; a member makes a checkpoint, a router asks its shards."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.values import Document
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Request
+
+FSYNC_FIELDS: Final = (
+    Field("lock", "safe bool"),
+    Field("fsyncLockAcquisitionTimeoutMillis", "int"),
+)
+LOCK_TIMEOUT_MS: Final = 90_000
+LOCKED_INFO: Final[Document] = {
+    "info": "now locked against writes, use db.fsyncUnlock() to unlock",
+    "seeAlso": "https://www.mongodb.com/docs/manual/reference/command/fsync/",
+}
+
+
+def lock_timeout_ms(request: Request) -> int:
+    """Return how long `fsync` with lock waits for writes in progress."""
+    timeout: int = request.args.get("fsyncLockAcquisitionTimeoutMillis", 0)
+    return timeout if timeout > 0 else LOCK_TIMEOUT_MS

@@ -1,0 +1,192 @@
+"""Commands about logical sessions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.binary import Binary
+from bson.datetime_ms import DatetimeMS
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import NOBODY, SessionId, digest_of
+from psdb_base.values import Document
+from psdb_server.arguments.fields import CHECKS, Field, FieldSet
+from psdb_server.arguments.generic import parse_lsid
+from psdb_server.dispatch.command import Command, Reply, Request
+
+if TYPE_CHECKING:
+    from psdb_server.node import Node
+
+SESSIONS_MAX: Final = 10_000
+
+_PATHS: Final = {
+    "endSessions": "endSessions.endSessionsFromClient",
+    "killAllSessions": "KillAllSessionsCmd.killAllSessions",
+    "killAllSessionsByPattern": "KillAllSessionsByPatternCmd.killAllSessionsByPattern",
+    "killSessions": "KillSessionsCmd.killSessions",
+    "refreshSessions": "refreshSessions.refreshSessionsFromClient",
+}
+"""What MongoDB calls the list in its messages."""
+
+_USER: Final = (Field("user", "string", required=True), Field("db", "string", required=True))
+_USERS: Final = FieldSet(_PATHS["killAllSessions"], _USER)
+_PATTERN: Final = FieldSet(
+    _PATHS["killAllSessionsByPattern"],
+    (Field("lsid", "object"), Field("uid", "binary"), Field("users", "objects"),
+     Field("roles", "objects")),
+)
+_PATTERN_LSID: Final = FieldSet(
+    f"{_PATTERN.owner}.lsid",
+    (Field("id", "uuid", required=True), Field("uid", "binary", required=True)),
+)
+_PATTERN_USERS: Final = FieldSet(f"{_PATTERN.owner}.users", _USER)
+_PATTERN_ROLES: Final = FieldSet(
+    f"{_PATTERN.owner}.roles",
+    (Field("role", "string", required=True), Field("db", "string", required=True)),
+)
+
+
+def _listed(request: Request) -> list[Document]:
+    """Return the documents of a command that takes a list of them."""
+    path = _PATHS[request.command.name]
+    if request.target is None:
+        if path.endswith("FromClient"):
+            return []
+        raise MongoError(40414, f"BSON field '{path}' is missing but a required field")
+    listed: list[Document] = CHECKS["objects"](request.target, path)
+    return listed
+
+
+def _sessions(request: Request) -> list[SessionId]:
+    values = _listed(request)
+    if len(values) > SESSIONS_MAX:
+        raise MongoError(
+            Code.BAD_VALUE, f"Cannot take more than {SESSIONS_MAX} sessions at a time"
+        )
+    return [parse_lsid(value, _PATHS[request.command.name]) for value in values]
+
+
+async def start_session(request: Request) -> Reply:
+    """Make a session id."""
+    lsid = SessionId(request.node.world.random.uuid())
+    request.node.sessions.touch(lsid)
+    return {"id": lsid.document, "timeoutMinutes": 30}
+
+
+async def end_sessions(request: Request) -> Reply:
+    """End sessions and kill what they have open."""
+    for lsid in _sessions(request):
+        await request.node.end_session(lsid)
+    return {}
+
+
+async def refresh_sessions(request: Request) -> Reply:
+    """Note that sessions are in use."""
+    for lsid in _sessions(request):
+        request.node.sessions.touch(lsid)
+    return {}
+
+
+async def kill_sessions(request: Request) -> Reply:
+    """Kill the operations and cursors of sessions; an empty list means all of them."""
+    account = request.connection.account
+    own = set() if account is None else {account.digest}
+    await kill_sessions_of(request, _sessions(request) or _of_users(request.node, own))
+    return {}
+
+
+async def kill_all_sessions(request: Request) -> Reply:
+    """Kill the operations and cursors of users' sessions; without users these are everybody's."""
+    digests = users_digests([_USERS.parse(user) for user in _listed(request)])
+    await kill_sessions_of(request, _of_users(request.node, digests))
+    return {}
+
+
+def users_digests(users: list[Document]) -> set[bytes]:
+    """Return what stands for these users in the ids of their sessions."""
+    return {digest_of(user["user"], user["db"]) for user in users}
+
+
+def _of_users(node: Node, digests: set[bytes]) -> list[SessionId]:
+    """Return the sessions of some users, of all without any."""
+    return [lsid for lsid in node.sessions.last_use if not digests or lsid.uid in digests]
+
+
+async def kill_all_sessions_by_pattern(request: Request) -> Reply:
+    """Kill the sessions that one of the patterns matches; no pattern matches all."""
+    known = list(request.node.sessions.last_use)
+    patterns = [_parse_pattern(pattern) for pattern in _listed(request)]
+    chosen = [
+        lsid for lsid in known if not patterns or any(_matches(one, lsid) for one in patterns)
+    ]
+    await kill_sessions_of(request, chosen)
+    return {}
+
+
+def _parse_pattern(spec: Document) -> Document:
+    pattern = _PATTERN.parse(spec)
+    if "lsid" in pattern:
+        _PATTERN_LSID.parse(pattern["lsid"])
+        pattern["lsid"] = SessionId.read(pattern["lsid"])
+    if len(pattern.get("uid", NOBODY)) != len(NOBODY):
+        raise MongoError(
+            Code.UNSUPPORTED_FORMAT,
+            f"Unsupported SHA256Block hash length: {len(pattern['uid'])}",
+        )
+    pattern["users"] = [_PATTERN_USERS.parse(user) for user in pattern.get("users", ())]
+    for role in pattern.get("roles", ()):
+        _PATTERN_ROLES.parse(role)
+    return pattern
+
+
+def _matches(pattern: Document, lsid: SessionId) -> bool:
+    if "lsid" in pattern:
+        return bool(lsid == pattern["lsid"])
+    if "uid" in pattern:
+        return lsid.uid == bytes(pattern["uid"])
+    return not pattern["users"] or lsid.uid in users_digests(pattern["users"])
+
+
+async def kill_sessions_of(request: Request, lsids: list[SessionId]) -> None:
+    """Kill the operations, but for this one, and the cursors of sessions."""
+    for lsid in lsids:
+        if lsid != request.generic.lsid:
+            request.node.operations.kill_session(lsid)
+        request.node.end_transaction(lsid)
+        await request.node.cursors.kill_session(lsid)
+
+
+def session_rows(node: Node, options: Any = None) -> list[Document]:
+    """Return the rows of `$listLocalSessions`: the sessions that this node knows.
+
+    Args:
+        node: Which.
+        options: The stage's: `users` chooses those of some users.
+
+    """
+    digests = users_digests((options or {}).get("users", []))
+    clock = node.world.clock
+    now, now_ms = clock.monotonic(), clock.now_ms()
+    return [
+        {
+            "_id": {**lsid.document, "uid": Binary(lsid.uid)},
+            "lastUse": DatetimeMS(int(now_ms - (now - node.sessions.last_use[lsid]) * 1000)),
+        }
+        for lsid in _of_users(node, digests)
+    ]
+
+
+COMMANDS = (
+    Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
+    Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
+    Command(
+        "killAllSessionsByPattern", kill_all_sessions_by_pattern, strict=False,
+        help="Kill the sessions that patterns match.",
+    ),
+    Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
+    Command(
+        "refreshSessions", refresh_sessions, api_v1=True,
+        help="Note that sessions are in use.",
+    ),
+    Command("startSession", start_session, strict=False, help="Make a session id."),
+)

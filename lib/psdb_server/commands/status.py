@@ -1,0 +1,221 @@
+"""`serverStatus`: a table of sections, each a function of the node; a role adds its own.
+
+Monitoring programs read it every second (`mongostat`, the drivers, exporters for Prometheus), so
+a section only reads counters. What has no meaning in PSDB is left out; a figure of something that
+cannot happen here yet is 0.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
+
+from psdb_base import limits
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.filters.operands import is_true
+from psdb_server.diagnostics import process_info
+from psdb_server.dispatch.command import Command, Reply, Request
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.operations import Operation
+    from psdb_server.node import Node
+
+BY_REQUEST: Final = frozenset({"mirroredReads"})
+"""Sections that are left out unless they are asked for by name."""
+
+
+async def server_status(request: Request) -> Reply:
+    """Report counters and state; `{section: 0}` leaves a section out."""
+    return _status(request.node, request.body)
+
+
+async def diagnostic_data(request: Request) -> Reply:
+    """Return what exporters for Prometheus poll: the state of this moment, not a stored sample."""
+    node = request.node
+    start = DatetimeMS(node.world.clock.now_ms())
+    data: Document = {"start": start}
+    replication = node.table.get("replSetGetStatus")
+    if replication is not None and replication.run is not None:
+        with contextlib.suppress(MongoError):  # a standalone, or a router
+            data["replSetGetStatus"] = {"start": start, **await replication.run(request)}
+    data["serverStatus"] = {"start": start, **_status(node, {})}
+    return {"data": {**data, "end": DatetimeMS(node.world.clock.now_ms())}}
+
+
+def _status(node: Node, wanted: Document) -> Document:
+    uptime_ms = int((node.world.clock.monotonic() - node.started) * 1000)
+    document: Document = {
+        "host": node.host,
+        "version": limits.MONGODB_VERSION,
+        "process": node.role,
+        "service": ["router" if node.role == "mongos" else "shard"],
+        "pid": Int64(process_info.process_id()),
+        "uptime": float(uptime_ms // 1000),
+        "uptimeMillis": Int64(uptime_ms),
+        "uptimeEstimate": Int64(uptime_ms // 1000),
+        "localTime": DatetimeMS(node.world.clock.now_ms()),
+    }
+    everything = is_true(wanted.get("all"))
+    own = node.status_sections()
+    for name in sorted({*_SECTIONS, *own}):
+        if is_true(wanted[name]) if name in wanted else everything or name not in BY_REQUEST:
+            common = _SECTIONS[name](node) if name in _SECTIONS else {}
+            document[name] = common | own.get(name, {})
+    return document
+
+
+# -- sections of every role ------------------------------------------------------------------------
+
+
+def _connections(node: Node) -> Document:
+    hello = sum(op.name in ("hello", "isMaster") for op in node.operations.running.values())
+    counts = node.connection_counts()
+    connections = () if node.server is None else node.server.connections
+    return counts | {
+        "threaded": counts["current"],
+        "exhaustIsMaster": Int64(0),
+        "exhaustHello": Int64(0),
+        "awaitingTopologyChanges": Int64(max(0, hello)),
+        "loadBalanced": Int64(sum(one.is_balanced for one in connections)),
+    }
+
+
+def _load(node: Node) -> Document:
+    """Tell whether this process, which has one core, is the limit: since the last look at it."""
+    counters, used = node.operations.counters, process_info.resources()
+    now = node.world.clock.monotonic() - node.started
+    seconds = (used["user_time_us"] + used["system_time_us"]) / 1_000_000
+    then, before, share = counters.busy
+    if now - then >= 1:
+        share = min(1.0, (seconds - before) / (now - then))
+        counters.busy = now, seconds, share
+    return {
+        "coreShare": round(share, 2), "processIsTheLimit": share >= _BUSY_SHARE,
+        "expressRequests": Int64(counters.express),
+    }
+
+
+_BUSY_SHARE = 0.9
+
+
+def _global_lock(node: Node) -> Document:
+    """Tell how many operations run, and how many of them wait for a lock, as `mongostat` shows."""
+    uptime = node.world.clock.monotonic() - node.started
+    running = [op for op in node.operations.running.values() if op.connection is not None]
+    return {
+        "totalTime": Int64(int(uptime * 1_000_000)),
+        "currentQueue": _readers_and_writers(node, [op for op in running if op.waiting]),
+        "activeClients": _readers_and_writers(node, [op for op in running if not op.waiting]),
+    }
+
+
+def _readers_and_writers(node: Node, operations: list[Operation]) -> Document:
+    rows = [node.table[op.name] for op in operations if op.name in node.table]
+    writers = sum(row.writes or row.retryable for row in rows)
+    readers = sum(row.read_concern and not (row.writes or row.retryable) for row in rows)
+    return {"total": readers + writers, "readers": readers, "writers": writers}
+
+
+def _sessions(node: Node) -> Document:
+    return {"activeSessionsCount": len(node.sessions.last_use)}
+
+
+def _network(node: Node) -> Document:
+    """Tell what went through the sockets; what stays within the process went through none."""
+    traffic = None if node.server is None else node.server.traffic
+    if traffic is None:
+        names = ("bytesIn", "bytesOut", "physicalBytesIn", "physicalBytesOut", "numRequests")
+        return dict.fromkeys(names, Int64(0))
+    saved_in = sum(after - before for before, after in traffic.inflated.values())
+    saved_out = sum(before - after for before, after in traffic.deflated.values())
+    return {
+        "bytesIn": Int64(traffic.bytes_in + saved_in),
+        "bytesOut": Int64(traffic.bytes_out + saved_out),
+        "physicalBytesIn": Int64(traffic.bytes_in),
+        "physicalBytesOut": Int64(traffic.bytes_out),
+        "numSlowDNSOperations": Int64(0),
+        "numSlowSSLOperations": Int64(0),
+        "numRequests": Int64(traffic.requests),
+        "compression": {
+            name: {
+                "compressor": _in_and_out(traffic.deflated[name]),
+                "decompressor": _in_and_out(inflated),
+            }
+            for name, inflated in traffic.inflated.items()
+        },
+    }
+
+
+def _in_and_out(row: list[int]) -> Document:
+    return {"bytesIn": Int64(row[0]), "bytesOut": Int64(row[1])}
+
+
+def _metrics(node: Node) -> Document:
+    counters, cursors = node.operations.counters, node.cursors
+    errors = counters.errors
+    return {
+        "commands": {
+            name: {"failed": Int64(counters.failed[name]), "total": Int64(count)}
+            for name, count in sorted(counters.begun.items())
+        },
+        "cursor": {
+            "open": {
+                "noTimeout": Int64(sum(c.no_timeout for c in cursors.open.values())),
+                "pinned": Int64(sum(c.in_use for c in cursors.open.values())),
+            } | node.open_cursors(),
+            "timedOut": Int64(cursors.timed_out),
+            "totalOpened": Int64(node.cursors_opened()),
+        },
+        "document": {
+            name: Int64(counters.documents[name])
+            for name in ("deleted", "inserted", "returned", "updated")
+        },
+        "operation": {
+            "killedDueToClientDisconnect": Int64(errors[Code.CLIENT_DISCONNECT]),
+            "killedDueToMaxTimeMSExpired": Int64(errors[Code.MAX_TIME_MS_EXPIRED]),
+            "writeConflicts": Int64(errors[Code.WRITE_CONFLICT]),
+        },
+        "queryExecutor": {
+            "scanned": Int64(counters.keys), "scannedObjects": Int64(counters.docs),
+        },
+    }
+
+
+def _transactions(_node: Node) -> Document:
+    """Tell of transactions: there are none yet."""
+    names = (
+        "currentActive", "currentInactive", "currentOpen", "totalAborted", "totalCommitted",
+        "totalStarted", "totalPrepared", "totalPreparedThenCommitted",
+        "totalPreparedThenAborted", "currentPrepared",
+    )
+    return dict.fromkeys(names, Int64(0))
+
+
+_SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
+    "asserts": lambda node: node.operations.counters.asserts(),
+    "connections": _connections,
+    "extra_info": lambda _node: process_info.resources(),
+    "globalLock": _global_lock,
+    "load": _load,
+    "locks": lambda _node: {},
+    "logicalSessionRecordCache": _sessions,
+    "mem": lambda _node: process_info.memory(),
+    "metrics": _metrics,
+    "network": _network,
+    "opLatencies": lambda node: node.operations.counters.latencies(),
+    "opcounters": lambda node: node.operations.counters.operations(),
+    "transactions": _transactions,
+}
+
+COMMANDS = (
+    Command(
+        "getDiagnosticData", diagnostic_data, strict=False, admin_only=True,
+        help="Return the state of this moment for monitoring.",
+    ),
+    Command("serverStatus", server_status, strict=False, help="Report counters and state."),
+)

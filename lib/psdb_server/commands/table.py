@@ -1,0 +1,58 @@
+"""The commands of every role, and the names MongoDB has and PSDB has not yet."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_server.commands import (
+    admin_commands,
+    authentication,
+    certificates,
+    cluster_login,
+    fail_point_commands,
+    hello,
+    info,
+    operation_commands,
+    parameters,
+    search_indexes,
+    session_commands,
+    status,
+)
+from psdb_server.dispatch.command import Command
+
+_NOT_YET: Final = (
+    "abortMoveCollection", "abortReshardCollection", "abortUnshardCollection", "addShardToZone",
+    "analyze", "analyzeShardKey", "appendOplogNote", "applyOps", "autoCompact",
+    "balancerCollectionStatus", "balancerStart", "balancerStatus", "balancerStop",
+    "checkMetadataConsistency", "cleanupOrphaned", "cleanupReshardCollection", "clearJumboFlag",
+    "commitReshardCollection", "configureCollectionBalancing", "configureQueryAnalyzer",
+    "coordinateCommitTransaction", "enableSharding", "flushRouterConfig", "getShardMap",
+    "getShardVersion", "mergeAllChunksOnShard", "mergeChunks", "moveChunk", "moveCollection",
+    "movePrimary", "moveRange", "refineCollectionShardKey", "removeShard",
+    "removeShardFromZone", "replSetAbortPrimaryCatchUp", "replSetFreeze", "replSetGetConfig",
+    "replSetGetStatus", "replSetInitiate", "replSetMaintenance", "replSetReconfig",
+    "replSetResizeOplog", "replSetStepDown", "replSetSyncFrom", "reshardCollection",
+    "setAllowMigrations", "shardCollection", "shardingState", "split",
+    "splitVector", "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
+    "unshardCollection", "updateZoneKeyRange",
+)
+
+NOT_YET: Final = tuple(
+    Command(name, None, help="MongoDB has this command; PSDB does not yet.") for name in _NOT_YET
+)
+"""Rows without a handler: they answer 238 NotImplemented, where an unknown name answers 59."""
+
+COMMON: Final = (
+    *admin_commands.COMMANDS,
+    *authentication.COMMANDS,
+    *certificates.COMMANDS,
+    *cluster_login.COMMANDS,
+    *fail_point_commands.COMMANDS,
+    *hello.COMMANDS,
+    *info.COMMANDS,
+    *operation_commands.COMMANDS,
+    *parameters.COMMANDS,
+    *search_indexes.COMMANDS,
+    *session_commands.COMMANDS,
+    *status.COMMANDS,
+)

@@ -1,0 +1,1 @@
+"""Counters, metrics, log verbosity and information about the host."""

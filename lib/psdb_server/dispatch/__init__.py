@@ -1,0 +1,1 @@
+"""Command dispatch: from a wire message through the middleware to a reply."""

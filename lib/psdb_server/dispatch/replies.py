@@ -1,0 +1,175 @@
+"""Replies: the one place where results and errors become reply documents.
+
+A reply's body is built as BSON elements, so that documents read from the store are slices of
+the answer and are never encoded again.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final
+
+from bson.timestamp import Timestamp
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError, without_frames
+from psdb_base.values import Document
+from psdb_server.auth.time_proofs import Proof
+from psdb_wire.frames import BODY_AT, OP_MSG
+
+OK_ELEMENT: Final = b"\x01ok\x00" + struct.pack("<d", 1.0)
+_HEAD = struct.Struct("<iiii5xi")
+_INT32 = struct.Struct("<i")
+_INT64 = struct.Struct("<q")
+_TIMESTAMP = struct.Struct("<II")
+_BEFORE_TIME: Final = b"\x03$clusterTime\0\x58\0\0\0\x11clusterTime\0"
+_BEFORE_HASH: Final = b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0"
+_BEFORE_KEY: Final = b"\x12keyId\0"
+_BEFORE_OPERATION_TIME: Final = b"\0\0\x11operationTime\0"
+_TIMES: Final = struct.Struct("<31sQ26s20s7sQ17sQ")
+_OK_BEFORE_TIME: Final = OK_ELEMENT + _BEFORE_TIME
+_END: Final = struct.Struct("<43sQ26s20s7sQ17sQx")
+"""How a success ends: `ok`, the times, and the end of the body."""
+_EMPTY_SUCCESS_BYTES: Final = _INT32.size + _END.size
+
+
+def cursor_elements(
+    cursor_id: int, ns: str, batch: list[bytes], batch_name: bytes, *, partial: bool = False,
+    at: Timestamp | None = None,
+    resume_token: str | None = None, invalidated: bool = False,
+) -> bytes:
+    """Return the `cursor` element of a find, aggregate or getMore reply.
+
+    Args:
+        cursor_id: 0 when the cursor is exhausted.
+        ns: Namespace `db.collection`.
+        batch: Raw documents.
+        batch_name: `b"firstBatch"` or `b"nextBatch"`.
+        partial: Shards that could not be reached were left out.
+        at: The cluster time that a snapshot read was for.
+        resume_token: From where a change stream goes on.
+        invalidated: A change stream has ended with what it was about.
+
+    """
+    name = ns.encode()
+    body = b"".join(
+        (
+            b"\x04", batch_name, b"\x00", bson_codec.array_of(batch),
+            b"\x08partialResultsReturned\x00\x01" if partial else b"",
+            b"\x12id\x00", _INT64.pack(cursor_id),
+            b"\x02ns\x00", _INT32.pack(len(name) + 1), name, b"\x00",
+            b"" if at is None else b"\x11atClusterTime\x00" + _TIMESTAMP.pack(at.inc, at.time),
+            b"" if resume_token is None else _token_element(resume_token),
+            b"\x08invalidated\x00\x01" if invalidated else b"",
+        )
+    )
+    return b"\x03cursor\x00" + _INT32.pack(len(body) + 5) + body + b"\x00"
+
+
+def _token_element(token: str) -> bytes:
+    data = token.encode()
+    value = b"\x02_data\x00" + _INT32.pack(len(data) + 1) + data + b"\x00"
+    return b"\x03postBatchResumeToken\x00" + _INT32.pack(len(value) + 5) + value + b"\x00"
+
+
+def read_cursor(reply_body: bytes) -> tuple[int, str] | None:
+    """Find cursor id and namespace in a reply body that begins with a `cursor` element.
+
+    Relies on the shape `cursor_elements` gives: the batch first, then id and ns, so that the
+    batch is skipped by its length. Returns None when the body is of another shape.
+    """
+    if reply_body[4:12] != b"\x03cursor\x00":
+        return None
+    name_end = reply_body.find(b"\x00", 17)
+    if name_end < 0 or reply_body[16] != 0x04:
+        return None
+    start = name_end + 1
+    at = start + _INT32.unpack_from(reply_body, start)[0]
+    if reply_body[at : at + 4] != b"\x12id\x00":
+        return None
+    cursor_id: int = _INT64.unpack_from(reply_body, at + 4)[0]
+    at += 12
+    if reply_body[at : at + 4] != b"\x02ns\x00":
+        return None
+    size = _INT32.unpack_from(reply_body, at + 4)[0]
+    return cursor_id, reply_body[at + 8 : at + 7 + size].decode()
+
+
+def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes:
+    """Return the `$clusterTime` and `operationTime` elements of a reply, of times as numbers."""
+    return _TIMES.pack(
+        _BEFORE_TIME, cluster_time, _BEFORE_HASH, proof[0], _BEFORE_KEY, proof[1],
+        _BEFORE_OPERATION_TIME, operation_time,
+    )
+
+
+def read_cluster_time(raw: bytes) -> int:
+    """Read the cluster time of a reply that ends with `time_elements`, 0 of any other.
+
+    The number holds seconds and increment in 32 bits each, so that times compare as numbers.
+    """
+    start = len(raw) - _TIMES.size - 1
+    if start < 0 or not raw.startswith(_BEFORE_TIME, start):
+        return 0
+    time: int = _TIMES.unpack_from(raw, start)[1]
+    return time
+
+
+def success(
+    request_id: int, elements: bytes, cluster_time: int, operation_time: int, proof: Proof
+) -> bytes:
+    """Return the whole message that answers a request with some elements, `ok`, and the times."""
+    size = len(elements) + _EMPTY_SUCCESS_BYTES
+    return _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size) + elements + _END.pack(
+        _OK_BEFORE_TIME, cluster_time, _BEFORE_HASH, proof[0], _BEFORE_KEY, proof[1],
+        _BEFORE_OPERATION_TIME, operation_time,
+    )
+
+
+def close_body(elements: bytes) -> bytes:
+    """Make a document of elements."""
+    return _INT32.pack(len(elements) + 5) + elements + b"\x00"
+
+
+def document_elements(document: Document) -> bytes:
+    """Encode a document and return its elements without length and end."""
+    return bson_codec.encode(document)[4:-1]
+
+
+def error_document(error: BaseException) -> Document:
+    """Turn any exception into the fields of an error reply.
+
+    Anything that is not a `MongoError` is our bug; it becomes InternalError without its text's
+    details lost (the caller logs it loudly). With that the error is dealt with: see
+    `without_frames`.
+    """
+    without_frames(error)
+    if isinstance(error, MongoError):
+        document: Document = {
+            "ok": 0.0,
+            "errmsg": error.message,
+            "code": error.code,
+            "codeName": error.code_name,
+        }
+        document |= error.extra
+        if error.labels:
+            document["errorLabels"] = list(error.labels)
+        return document
+    if isinstance(error, RecursionError):
+        return error_document(MongoError(Code.OVERFLOW, "Exceeded depth limit"))
+    return {
+        "ok": 0.0,
+        "errmsg": f"Internal error: {type(error).__name__}",
+        "code": int(Code.INTERNAL_ERROR),
+        "codeName": "InternalError",
+    }
+
+
+def write_error(index: int, error: MongoError) -> Document:
+    """Return one row of `writeErrors`; the error is dealt with."""
+    without_frames(error)
+    row: Document = {"index": index, "code": error.code}
+    row |= error.extra
+    row["errmsg"] = error.message
+    return row
+

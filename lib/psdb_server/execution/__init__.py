@@ -1,0 +1,1 @@
+"""Execution support shared by routers and members: JavaScript, map-reduce and spilling."""

@@ -1,0 +1,1 @@
+"""Fail points: faults that tests inject when `enableTestCommands` is set."""

@@ -1,0 +1,111 @@
+"""The server parameters: what `getParameter` shows, and what each takes."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.int64 import Int64
+from msgspec import Struct
+
+from psdb_server.diagnostics.verbosity import DEFAULTS as VERBOSITY
+
+
+class Parameter(Struct, frozen=True):
+    """A row.
+
+    Attributes:
+        default: What it is until it is set.
+        kind: What it takes: a row of `psdb_server.parameters.KINDS`.
+        at_startup: `--setParameter` may set it.
+        at_runtime: `setParameter` may.
+        least: The smallest number that it takes.
+        above: What a number has to be greater than.
+        most: The largest number; of a text, of bytes.
+        idle: Why it is right that setting it has no effect; "" where it has one.
+
+    """
+
+    default: Any
+    kind: str
+    at_startup: bool = True
+    at_runtime: bool = True
+    least: float | None = None
+    above: float | None = None
+    most: float | None = None
+    idle: str = ""
+
+
+_DURABLE: Final = "what is acknowledged is synced already"
+_NO_FTDC: Final = "no diagnostic data is collected"
+_NO_KEYS: Final = "cluster times are signed with the servers' key"
+_NO_LAG: Final = "the log waits for a majority, so none falls far behind"
+_ONE_SHARD: Final = "a transaction is on one shard, and holds no locks that others ask for"
+_ONE_COPY: Final = "reads go to one server: a second copy of them is optional"
+_SAFE_LOG: Final = "the log holds no documents, and errors tell where they arose"
+
+
+PARAMETERS: Final[dict[str, Parameter]] = {
+    "KeysRotationIntervalSec": Parameter(
+        7_776_000, "int", at_runtime=False, least=1, idle=_NO_KEYS
+    ),
+    "allowDiskUseByDefault": Parameter(True, "bool"),
+    "authSchemaVersion": Parameter(5, "int", at_startup=False, at_runtime=False),
+    "authenticationMechanisms": Parameter(
+        ["MONGODB-X509", "SCRAM-SHA-1", "SCRAM-SHA-256"], "object", at_startup=False,
+        at_runtime=False,
+    ),
+    "autoMergerIntervalSecs": Parameter(3600, "int"),
+    "automationServiceDescriptor": Parameter("", "string", most=64),
+    "clusterAuthMode": Parameter("undefined", "cluster auth mode", at_startup=False),
+    "coordinateCommitReturnImmediatelyAfterPersistingDecision": Parameter(
+        False, "bool", idle=_ONE_SHARD
+    ),
+    "cursorTimeoutMillis": Parameter(Int64(600_000), "long"),
+    "diagnosticDataCollectionDirectorySizeMB": Parameter(250, "int", least=10, idle=_NO_FTDC),
+    "diagnosticDataCollectionEnabled": Parameter(False, "bool", idle=_NO_FTDC),
+    "diagnosticDataCollectionFileSizeMB": Parameter(10, "int", least=1, idle=_NO_FTDC),
+    "diagnosticDataCollectionPeriodMillis": Parameter(1000, "int", least=100, idle=_NO_FTDC),
+    "disableJavaScriptJIT": Parameter(True, "bool", idle="the engine has none"),
+    "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
+    "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),
+    "enableTestCommands": Parameter(False, "bool", at_runtime=False),
+    "featureCompatibilityVersion": Parameter(
+        {"version": "8.2"}, "object", at_startup=False, at_runtime=False
+    ),
+    "flowControlTargetLagSeconds": Parameter(10, "int", above=0, idle=_NO_LAG),
+    "flowControlWarnThresholdSeconds": Parameter(10, "int", least=0, idle=_NO_LAG),
+    "internalQueryMaxBlockingSortMemoryUsageBytes": Parameter(100 * 1024 * 1024, "int", least=0),
+    "journalCommitInterval": Parameter(100, "int", least=1, most=500, idle=_DURABLE),
+    "localLogicalSessionTimeoutMinutes": Parameter(30, "int", at_startup=False, at_runtime=False),
+    "logComponentVerbosity": Parameter(VERBOSITY, "verbosity"),
+    "logLevel": Parameter(0, "level"),
+    "logicalSessionRefreshMillis": Parameter(
+        300_000, "int", at_startup=False, at_runtime=False, least=1
+    ),
+    "maxSessions": Parameter(1_000_000, "int", at_runtime=False, least=1),
+    "maxTimeMSForHedgedReads": Parameter(150, "int", least=0, idle=_ONE_COPY),
+    "maxTransactionLockRequestTimeoutMillis": Parameter(5, "int"),
+    "minSnapshotHistoryWindowInSeconds": Parameter(300, "int", least=0),
+    "periodicNoopIntervalSecs": Parameter(10, "int", at_runtime=False, least=1),
+    "quiet": Parameter(False, "bool"),
+    "readHedgingMode": Parameter("on", "hedging", idle=_ONE_COPY),
+    "redactEncryptedFields": Parameter(True, "bool", idle=_SAFE_LOG),
+    "requireApiVersion": Parameter(False, "bool", at_startup=False, at_runtime=False),
+    "reshardingMinimumOperationDurationMillis": Parameter(0, "int", least=0),
+    "scramIterationCount": Parameter(10_000, "int", least=5000),
+    "scramSHA256IterationCount": Parameter(15_000, "int", least=5000),
+    "slowMS": Parameter(100, "int", at_startup=False, at_runtime=False, least=0),
+    "syncdelay": Parameter(60.0, "double", least=0, most=3600, idle=_DURABLE),
+    "tlsMode": Parameter("disabled", "tls mode", at_startup=False),
+    "tlsUseSystemCA": Parameter(False, "bool", at_runtime=False),
+    "traceExceptions": Parameter(False, "bool", at_startup=False, idle=_SAFE_LOG),
+    "transactionLifetimeLimitSeconds": Parameter(60, "int", least=1),
+    "transactionTooLargeForCacheThreshold": Parameter(
+        0.75, "double", least=0, most=1, idle=_ONE_SHARD
+    ),
+    "ttlMonitorEnabled": Parameter(True, "bool"),
+    "ttlMonitorSleepSecs": Parameter(60, "int", above=0),
+    "userCacheInvalidationIntervalSecs": Parameter(30, "int", least=1, most=86_400),
+    "writePeriodicNoops": Parameter(True, "bool"),
+}
+"""Sorted by name. Not here is what would matter, but is not honoured."""

@@ -1,0 +1,261 @@
+"""Server parameters: how values are read, kept and honoured; the rows are a table beside."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import orjson
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import text_of, type_name
+from psdb_query.expressions.core import truthy
+from psdb_server.arguments.numbers import coerced, is_number
+from psdb_server.diagnostics import verbosity
+from psdb_server.parameter_table import PARAMETERS, Parameter
+
+__all__ = ["PARAMETERS", "Parameter", "Parameters", "check_names"]
+
+LOG_LEVEL: Final = "logLevel"
+COMPONENTS: Final = "logComponentVerbosity"
+
+
+def _failed(name: str, error: ValueError) -> MongoError:
+    return MongoError(Code.BAD_VALUE, f"Failed validating {name}: {error}")
+
+
+def _int(name: str, value: Any, _old: Any) -> int:
+    try:
+        return coerced(value, 32)
+    except ValueError as error:
+        raise _failed(name, error) from None
+
+
+def _long(name: str, value: Any, _old: Any) -> Int64:
+    try:
+        return Int64(coerced(value, 64))
+    except ValueError as error:
+        raise _failed(name, error) from None
+
+
+def _double(name: str, value: Any, _old: Any) -> float:
+    if not is_number(value):
+        raise _failed(name, ValueError("Unable to coerce value to correct type"))
+    return float(value.to_decimal() if type(value) is Decimal128 else value)
+
+
+def _bool(_name: str, value: Any, _old: Any) -> bool:
+    return truthy(value)
+
+
+def _string(name: str, value: Any, _old: Any) -> str:
+    if type(value) is not str:
+        raise MongoError(
+            Code.TYPE_MISMATCH, f"Value for parameter {name} must be of type 'string'"
+        )
+    most = PARAMETERS[name].most
+    if most is not None and len(value.encode()) > most:
+        raise MongoError(
+            Code.OVERFLOW, f"Value for parameter {name} must be no more than {most:g} bytes"
+        )
+    return value
+
+
+def _hedging(name: str, value: Any, _old: Any) -> str:
+    if type(value) is not str and not is_number(value):
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"Unsupported type {type_name(value)} (value: '{name}: {text_of(value)}') for "
+            f"setParameter: {name}",
+        )
+    if value not in ("off", "on"):
+        raise MongoError(Code.BAD_VALUE, f"Unrecognized {name} '{value}'")
+    return str(value)
+
+
+def _level(name: str, value: Any, _old: Any) -> int:
+    try:
+        level = coerced(value, 32)
+    except ValueError:
+        level = -1
+    if level < 0:
+        raise MongoError(Code.BAD_VALUE, f"Invalid value for {name}: {name}: {text_of(value)}")
+    return min(level, verbosity.VERBOSITY_MAX)
+
+
+def _verbosity(name: str, value: Any, old: Any) -> Document:
+    if type(value) is list:
+        value = {str(at): item for at, item in enumerate(value)}
+    if type(value) is not dict:
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            f"log component verbosity is not a BSON object: {name}: {text_of(value)}",
+        )
+    return verbosity.merged(old, value)
+
+
+def _as_given(_name: str, value: Any, _old: Any) -> Any:
+    return value
+
+
+_TLS_MODES: Final = ("disabled", "allowTLS", "preferTLS", "requireTLS")
+_CLUSTER_AUTH_MODES: Final = ("undefined", "keyFile", "sendKeyFile", "sendX509", "x509")
+
+
+def _tls_mode(name: str, value: Any, old: Any) -> str:
+    """Let a cluster begin to encrypt server by server: each goes one step at a time."""
+    if value not in _TLS_MODES:
+        raise MongoError(
+            Code.BAD_VALUE, f"Invalid {name} setting '{text_of(value).strip(chr(34))}', expected "
+            "one of: 'disabled', 'allowTLS', 'preferTLS', or 'requireTLS'",
+        )
+    if (old, value) not in (("allowTLS", "preferTLS"), ("preferTLS", "requireTLS")):
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"Illegal state transition for {name}, attempt to change from {old} to {value}",
+        )
+    return str(value)
+
+
+def _cluster_auth_mode(name: str, value: Any, old: Any) -> str:
+    """Let servers begin to know each other by certificates, one step at a time."""
+    if value not in _CLUSTER_AUTH_MODES:
+        raise MongoError(Code.BAD_VALUE, f"Invalid {name} '{text_of(value).strip(chr(34))}'")
+    if (old, value) not in (("sendKeyFile", "sendX509"), ("sendX509", "x509")):
+        raise MongoError(5579202, f"Illegal state transition for {name} from '{old}' to '{value}'")
+    return str(value)
+
+
+KINDS: Final[dict[str, Callable[[str, Any, Any], Any]]] = {
+    "bool": _bool,
+    "cluster auth mode": _cluster_auth_mode,
+    "double": _double,
+    "hedging": _hedging,
+    "int": _int,
+    "level": _level,
+    "long": _long,
+    "object": _as_given,
+    "string": _string,
+    "tls mode": _tls_mode,
+    "verbosity": _verbosity,
+}
+"""Each takes the parameter's name, what was sent, and the value so far."""
+
+_BOUNDED: Final = frozenset({"double", "int", "long"})
+_SCHEDULE: Final[dict[str, Callable[[Parameter], bool]]] = {
+    "startup": lambda row: row.at_startup,
+    "runtime": lambda row: row.at_runtime,
+}
+
+
+def settings_at_start(options: Document) -> Document:
+    """Return what the command line sets: `--setParameter`, and `-v` and `--quiet` before it."""
+    of_log = options.get("systemLog", {})
+    return {
+        LOG_LEVEL: of_log.get("verbosity", 0), "quiet": of_log.get("quiet", False),
+        **options.get("setParameter", {}),
+    }
+
+
+class Parameters:
+    """The parameters of one node.
+
+    Args:
+        initial: Values of `--setParameter`, strings or parsed.
+
+    Raises:
+        MongoError: 2 BadValue for an unknown parameter or a bad value.
+
+    """
+
+    def __init__(self, initial: Document) -> None:
+        self.values: Document = {name: row.default for name, row in PARAMETERS.items()}
+        for name, value in initial.items():
+            self._set(name, _from_text(name, value), "startup")
+
+    def __getitem__(self, name: str) -> Any:
+        return self.values[name]
+
+    @property
+    def slow_ms(self) -> int:
+        """Operations that take at least this many milliseconds are logged."""
+        slow_ms: int = self.values["slowMS"]
+        return slow_ms
+
+    def set(self, name: str, value: Any) -> Any:
+        """Change a parameter at run time and return its old value."""
+        return self._set(name, value, "runtime")
+
+    def _set(self, name: str, value: Any, schedule: str) -> Any:
+        row = _row(name)
+        if not _SCHEDULE[schedule](row):
+            raise MongoError(
+                Code.ILLEGAL_OPERATION, f"not allowed to change [{name}] at {schedule}"
+            )
+        old = self.values[name]
+        checked = KINDS[row.kind](name, value, old)
+        if row.kind in _BOUNDED:
+            _check_bounds(name, row, checked)
+        self.values[name] = checked
+        # Two views of one thing.
+        if name == LOG_LEVEL:
+            self.values[COMPONENTS] = {**self.values[COMPONENTS], verbosity.FIELD: checked}
+        elif name == COMPONENTS:
+            self.values[LOG_LEVEL] = checked[verbosity.FIELD]
+        return old
+
+
+def _row(name: str) -> Parameter:
+    row = PARAMETERS.get(name)
+    if row is None:
+        raise MongoError(
+            Code.INVALID_OPTIONS, f"attempted to set unrecognized parameter [{name}], use "
+            "help:true to see options "
+        )
+    return row
+
+
+def check_names(names: list[str]) -> None:
+    """Raise 72 for a name that there is no parameter of."""
+    for name in names:
+        _row(name)
+
+
+def _check_bounds(name: str, row: Parameter, value: float) -> None:
+    for bound, holds, relation in (
+        (row.least, row.least is None or not value < row.least, "greater than or equal to"),
+        (row.above, row.above is None or value > row.above, "greater than"),
+        (row.most, row.most is None or value <= row.most, "less than or equal to"),
+    ):
+        if not holds:
+            shown = f"{value:g}" if type(value) is float else value
+            raise MongoError(
+                Code.BAD_VALUE,
+                f"Invalid value for parameter {name}: {shown} is not {relation} {bound:g}",
+            )
+
+
+def _from_text(name: str, value: Any) -> Any:
+    """Read a command line's text as the parameter's kind."""
+    row = PARAMETERS.get(name)
+    if row is None or type(value) is not str or row.kind in ("hedging", "string"):
+        return value
+    try:
+        return _TEXTS[row.kind](value)
+    except (KeyError, ValueError):
+        raise MongoError(Code.BAD_VALUE, f"Bad value for parameter {name}: {value}") from None
+
+
+_TRUTH: Final = {"0": False, "1": True, "false": False, "true": True}
+_TEXTS: Final[dict[str, Callable[[str], Any]]] = {
+    "bool": lambda text: _TRUTH[text.lower()],
+    "double": float,
+    "int": int,
+    "level": int,
+    "long": int,
+    "object": orjson.loads,
+    "verbosity": orjson.loads,
+}

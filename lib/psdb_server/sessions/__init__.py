@@ -1,0 +1,1 @@
+"""Logical sessions and the cursors and transaction arguments that belong to them."""

@@ -1,0 +1,107 @@
+"""What a command says of the transaction that it is part of, as every role checks it.
+
+A statement of a transaction has `lsid`, `txnNumber` and `autocommit: false`; the first one has
+`startTransaction: true` as well. What fails here has not reached the transaction, and leaves it
+as it was (drivers' "Transactions" specification).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+
+if TYPE_CHECKING:
+    from psdb_server.arguments.generic import Generic
+
+ENDING: Final = frozenset({
+    "_shardsvrDecideTransaction", "_shardsvrPrepareTransaction", "abortTransaction",
+    "commitTransaction", "coordinateCommitTransaction",
+})
+"""The commands that end a transaction, those between servers among them."""
+ALLOWED: Final = ENDING | {
+    "_shardsvrFindForWrite", "aggregate", "bulkWrite", "create", "createIndexes", "delete",
+    "distinct", "find", "findAndModify", "getMore", "insert", "killCursors", "update",
+}
+"""The commands that may be part of one."""
+_WITHOUT_SESSION: Final = frozenset({
+    "buildInfo", "configureFailPoint", "connectionStatus", "hello", "isMaster", "listCommands",
+    "ping",
+})
+_NOT_FIRST: Final = {
+    "abortTransaction": "Cannot start a transaction with an abort",
+    "commitTransaction": "Cannot start a transaction with a commit",
+    "killCursors":
+        "Cannot run killCursors as the first operation in a multi-document transaction.",
+}
+_LEVELS: Final = (None, "local", "majority", "snapshot")
+
+
+def check_statement(generic: Generic, name: str, body: Document) -> None:
+    """Check the arguments that make a command part of a transaction, and whether it may be.
+
+    Raises:
+        MongoError: 72 for arguments that do not go together, 263 for what has no place in one.
+
+    """
+    if generic.txn_number is None and generic.autocommit is not None:
+        raise _invalid("'autocommit' field requires a transaction number to also be specified")
+    if generic.autocommit is None:
+        raise _invalid("'startTransaction' field requires 'autocommit' field to also be specified")
+    if name not in ALLOWED:
+        raise not_supported(_refusal(name))
+    _check_place(name, body)
+    if generic.start_transaction and name in _NOT_FIRST:
+        raise not_supported(_NOT_FIRST[name])
+    if generic.read_concern:
+        if not generic.start_transaction:
+            raise _invalid("Only the first command in a transaction may specify a readConcern")
+        if generic.read_concern.get("level") not in _LEVELS:
+            raise _invalid(
+                "The readConcern level must be either 'local' (default), 'majority' or 'snapshot' "
+                "in order to run in a transaction"
+            )
+    if generic.write_concern and name not in ENDING:
+        raise _invalid("writeConcern is not allowed within a multi-statement transaction")
+
+
+def _invalid(message: str) -> MongoError:
+    return MongoError(Code.INVALID_OPTIONS, message)
+
+
+def not_supported(message: str) -> MongoError:
+    """Return the error for what a transaction may not do."""
+    return MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message)
+
+
+def _refusal(name: str) -> str:
+    if name in _WITHOUT_SESSION:
+        return "This command is not supported in transactions"
+    refusal = f"Cannot run '{name}' in a multi-document transaction."
+    if name == "count":
+        refusal += (
+            " Please see http://dochub.mongodb.org/core/transaction-count for a recommended "
+            "alternative."
+        )
+    return refusal
+
+
+def _check_place(name: str, body: Document) -> None:
+    """Refuse the databases and collections that are the server's own."""
+    db, target = body.get("$db"), next(iter(body.values()))
+    if db == "config":
+        raise not_supported("Cannot run command against the config database in a transaction.")
+    if db == "local":
+        raise not_supported("Cannot run command against the 'local' database in a transaction.")
+    if target == "system.profile":
+        raise not_supported(
+            f"Cannot run command against the '{db}.system.profile' collection in a transaction."
+        )
+    if name in _WRITES and type(target) is str and target.startswith("system."):
+        raise MongoError(
+            50791, f"Cannot write to system collection {db}.{target} within a transaction."
+        )
+
+
+_WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})

@@ -1,0 +1,381 @@
+"""Catalogue operations of the leader: exclusive, logged, committed, and only then in effect.
+
+An operation waits for the transactions that have used what it changes, while others may not begin
+to use it. Then it marks the collections it concerns as busy (writers wait), appends its entry and
+waits for the commit; the entry's `on_commit` makes it take effect and lets the writers go on. That
+happens in log order, whether or not the caller still waits. Operations run one after the other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from bson.binary import UUID_SUBTYPE, Binary
+
+from psdb_base.bson_codec import encode
+from psdb_base.errors import Code, MongoError
+from psdb_base.extjson import document_line
+from psdb_base.namespaces import check_new_namespace
+from psdb_base.session_id import SessionId
+from psdb_base.values import Document
+from psdb_store.indexes import builds, specifications
+from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.indexes.kinds import make_index
+from psdb_store.indexes.specifications import is_true, same_or_conflict
+from psdb_store.latch import Latch
+from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
+from psdb_store.records.collection import Collection
+
+if TYPE_CHECKING:
+    from psdb_store.engine import Engine
+
+_NO_UUID: Final = bytes(16)
+Change: TypeAlias = Coroutine[Any, Any, None]
+"""A change of the catalogue, asked for and not begun."""
+Waiting: TypeAlias = Callable[[], AbstractContextManager[None]]
+"""Entered while something waits that is not at work itself."""
+
+
+class Changes:
+    """The catalogue operations of one engine.
+
+    Attributes:
+        lock: Held by the one that is under way.
+
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self.lock = asyncio.Lock()
+
+    async def _log(
+        self,
+        changes: list[tuple[Collection, Document]],
+        busy: list[Collection],
+        extra: Callable[[], None] | None = None,
+        by: str = "",
+    ) -> None:
+        """Log changes as one entry and wait until they took effect.
+
+        Args:
+            changes: Collection and change, in order.
+            busy: Collections that writers must leave alone meanwhile.
+            extra: Called right after the changes took effect.
+            by: Who makes them, for the log: `migration`, or "" for a user's command.
+
+        """
+        engine = self._engine
+        wall_ms = engine.world.clock.now_ms()
+        placed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
+        effects = [  # what cannot be written down is found before anybody waits for it
+            b"%b%b}" % (c.log_catalogue, document_line(encode(change), change))
+            for c, change in changes
+        ]
+        latch = Latch()
+        for c in busy:
+            c.busy = latch
+
+        def release() -> None:
+            for c in busy:
+                c.busy = None
+            latch.open()
+
+        def effect() -> None:
+            for ns, uuid, change in placed:
+                engine.catalogue.apply(ns, uuid, change, wall_ms)
+            if extra is not None:
+                extra()
+            for c in busy:
+                c.changed_at = engine.versions.committed_at
+            release()
+
+        try:
+            index = engine.writer.append_catalogue(effects, wall_ms, effect, release, by)
+        except BaseException:
+            release()
+            raise
+        await engine.committed(index)
+
+    @asynccontextmanager
+    async def _alone(self, *names: str) -> AsyncIterator[None]:
+        """Hold the lock when no transaction uses any of these collections or databases.
+
+        It is not held while they end: one that makes collections needs it for its commit.
+        """
+        transactions = self._engine.transactions
+        with transactions.held_off(names):
+            while True:
+                await transactions.end_of_use(names)
+                await self.lock.acquire()
+                if transactions.using(names) is None:
+                    break
+                self.lock.release()
+            try:
+                yield
+            finally:
+                self.lock.release()
+
+    # -- collections -----------------------------------------------------------------------------
+
+    async def create(
+        self, db: str, name: str, options: Document, uuid: bytes | None = None, by: str = ""
+    ) -> Collection:
+        """Create a collection or view; 48 when the name is taken. None makes a uuid."""
+        check_new_namespace(db, name)
+        engine = self._engine
+        async with self.lock:
+            await engine.state.prepared.settled(f"{db}.{name}")
+            if engine.collection(db, name) is not None:
+                raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {db}.{name} already exists.")
+            c = make_collection(db, name, uuid or engine.world.random.uuid(), options)
+            change: Document = {"create": name, "options": options}
+            if not c.is_view and not c.is_timeseries:
+                spec: Document = {**ID_INDEX_SPEC, **_id_index_options(options)}
+                change["idIndex"] = spec
+            await self._log([(c, change)], [], by=by)
+            created = engine.collection(db, name)
+        assert created is not None
+        return created
+
+    async def drop(self, c: Collection, ns: str, by: str = "") -> None:
+        """Drop a collection; its files go after the next checkpoint."""
+        async with self._alone(ns):
+            self._check(c, ns)
+            await self._log([(c, _drop(c))], [c], by=by)
+
+    async def drop_database(
+        self, db: str, known: Sequence[Collection] | None = None, by: str = ""
+    ) -> None:
+        """Drop all collections of a database in one entry, or those of them that are given."""
+        async with self._alone(db):
+            there = list(self._engine.catalogue.by_name.get(db, {}).values())
+            collections = there if known is None else [c for c in there if c in known]
+            if not collections:
+                return
+            changes: list[tuple[Collection, Document]] = [
+                (c, _drop(c)) for c in collections
+            ]
+            if len(collections) == len(there):
+                changes.append((make_collection(db, "$cmd", _NO_UUID, {}), {"dropDatabase": 1}))
+            await self._log(changes, collections, by=by)
+
+    async def rename(
+        self, c: Collection, ns: str, to_db: str, to_name: str, drop_target: bool, by: str = ""
+    ) -> None:
+        """Rename a collection; 48 when the target exists and may not be dropped.
+
+        Within a database the uuid stays; between databases there is a new one.
+        """
+        check_new_namespace(to_db, to_name)
+        engine = self._engine
+        async with self._alone(ns, f"{to_db}.{to_name}"):
+            self._check(c, ns)
+            target = engine.collection(to_db, to_name)
+            if target is c:
+                raise MongoError(
+                    Code.ILLEGAL_OPERATION, "Can't rename a collection to itself"
+                )
+            if target is not None and (target.is_view or not drop_target):
+                raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
+            change: Document = {"renameCollection": c.ns, "to": f"{to_db}.{to_name}"}
+            if to_db != c.db:
+                change["uuid"] = engine.world.random.uuid()
+            changes: list[tuple[Collection, Document]] = [(c, change)]
+            busy = [c]
+            if target is not None:
+                changes.insert(0, (target, _drop(target)))
+                busy.append(target)
+            await self._log(changes, busy, by=by)
+
+    async def set_options(
+        self, c: Collection, ns: str, old: Document, options: Document, asked: Document
+    ) -> bool:
+        """Replace a collection's options; False when they are not the old ones any more.
+
+        What was `asked` for is told to readers of the log, even where nothing changes.
+        """
+        async with self._alone(ns):
+            self._check(c, ns)
+            if c.options is not old:
+                return False
+            change: Document = {
+                "collMod": c.name, "options": options, "before": old, "asked": asked,
+            }
+            await self._log([(c, change)], [c])
+        return True
+
+    # -- indexes ---------------------------------------------------------------------------------
+
+    async def create_index(
+        self, c: Collection, ns: str, spec: Document, progress: builds.Progress = None,
+        waiting: Waiting = nullcontext,
+    ) -> Index:
+        """Build an index while writes go on, then commit it; an equal one is returned as it is.
+
+        The specification is as it is stored: without a collation the index has the binary order,
+        whatever the collection has (`index_spec.check` lets what a client asks for inherit that).
+        One that is being built already is waited for, and so is one that would conflict: it may
+        fail yet. What is not work but waiting, for commits above all, is within a `waiting()`.
+        Raises MongoError 11000 and others; then nothing is left behind.
+        """
+        engine = self._engine
+        self._check(c, ns)
+        spec = specifications.check(spec)
+        while (ahead := _ahead(c, spec)) is not None:
+            with waiting():
+                await ahead
+            self._check(c, ns)
+        existing = self._existing(c, spec)
+        if existing is not None:
+            existing.claims += 1
+            return existing
+        index = make_index(c, spec, engine.world.clock.now_ms())
+        try:
+            with self._index_build_context(c):
+                await builds.build(c, index, engine.options.slice_documents, progress)
+            with waiting():
+                async with self._alone(ns):
+                    builds.check_wanted(c, index)
+                    await self._finish_index(c, index)
+        finally:
+            builds.abandon(c, index)
+        return index
+
+    @contextmanager
+    def _index_build_context(self, c: Collection) -> Iterator[None]:
+        """Say in an error that it ended the build of an index; the build is named as in MongoDB."""
+        try:
+            yield
+        except MongoError as error:
+            build, of = (
+                Binary(value, UUID_SUBTYPE).as_uuid()
+                for value in (self._engine.world.random.uuid(), c.uuid)
+            )
+            context = f"Index build failed: {build}: Collection {c.ns} ( {of} )"
+            raise error.with_context(context) from error
+
+    def _existing(self, c: Collection, spec: Document) -> Index | None:
+        """Return the index that a specification repeats; raise on conflict."""
+        known = [*c.indexes.values(), *c.building.values()]
+        name = same_or_conflict([index.spec for index in known], spec)
+        return None if name is None else c.indexes[name]
+
+    async def _finish_index(self, c: Collection, index: Index) -> None:
+        """Check the whole and log it, with the collection closed to writers."""
+        same_or_conflict([other.spec for other in c.indexes.values()], index.spec)
+        with self._index_build_context(c):
+            builds.check_finished(c, index)
+
+        def attach() -> None:
+            # The change itself attached an empty index, as on other members: ours is full.
+            builds.abandon(c, index)
+            index.ready = True
+            attach_index(c, index)
+
+        change: Document = {"createIndexes": c.name, "spec": index.spec}
+        await self._log([(c, change)], [c], attach)
+
+    async def drop_index(self, c: Collection, ns: str, name: str) -> None:
+        """Drop an index; 27 when there is none, 72 for the `_id_` index."""
+        if name in c.building and name not in c.indexes:
+            await builds.stop(c.building[name])
+            if name not in c.indexes:  # it was not finished just now
+                return
+        async with self._alone(ns):
+            self._check(c, ns)
+            if name not in c.indexes:
+                raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{name}]")
+            if isinstance(c.indexes[name], IdIndex):
+                raise MongoError(Code.INVALID_OPTIONS, "cannot drop _id index")
+            change: Document = {
+                "dropIndexes": c.name, "index": name, "spec": c.indexes[name].spec,
+            }
+            await self._log([(c, change)], [c])
+
+    async def take_back_index(self, c: Collection, index: Index) -> None:
+        """Give up a claim to an index, which goes with its last one."""
+        async with self._alone(c.ns):
+            index.claims -= 1
+            if not c.dropped and c.indexes.get(index.name) is index and not index.claims:
+                change: Document = {
+                    "dropIndexes": c.name, "index": index.name, "spec": index.spec,
+                }
+                await self._log([(c, change)], [c])
+
+    async def set_index_options(
+        self, c: Collection, ns: str, name: str, changes: Mapping[str, Any]
+    ) -> None:
+        """Change `hidden`, `expireAfterSeconds`, `unique`, `prepareUnique` of an index.
+
+        A flag that is false and a None take the option away.
+        """
+        async with self._alone(ns):
+            self._check(c, ns)
+            if name not in c.indexes:
+                raise MongoError(Code.INDEX_NOT_FOUND, f"cannot find index {name} for ns {c.ns}")
+            spec = dict(c.indexes[name].spec)
+            asked = {"name": name, **changes}
+            if "unique" in changes:  # which ends `prepareUnique`, though nobody asks for that
+                asked.pop("prepareUnique", None)
+            for option, value in changes.items():
+                if value is None or (type(value) is bool and not is_true(value)):
+                    spec.pop(option, None)
+                else:
+                    spec[option] = value
+            change: Document = {
+                "collMod": c.name, "index": name, "spec": spec, "before": c.indexes[name].spec,
+                "options": c.options, "asked": asked,
+            }
+            await self._log([(c, change)], [c])
+
+    # -- sessions --------------------------------------------------------------------------------
+
+    async def forget_sessions(self, lsids: list[SessionId]) -> None:
+        """Drop the retryable-write records of sessions."""
+        known = [lsid for lsid in lsids if self._engine.sessions.get(lsid) is not None]
+        if not known:
+            return
+        async with self.lock:
+            admin = make_collection("admin", "$cmd", _NO_UUID, {})
+            await self._log([(admin, {"forgetSessions": [lsid.value for lsid in known]})], [])
+
+    def _check(self, c: Collection, ns: str) -> None:
+        """Raise 26 when the collection is no longer what the caller found under a name."""
+        if c.dropped or c.ns != ns:
+            raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns not found: {ns}")
+
+
+def _drop(c: Collection) -> Document:
+    """Return the change that drops a collection, or a view, which it says."""
+    return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name}
+
+
+def _ahead(c: Collection, spec: Document) -> Awaitable[None] | None:
+    """Return what a new index waits for before it looks at those that are there.
+
+    That is a change under way, and the index being built that it repeats or conflicts with.
+    """
+    if c.busy is not None:
+        return c.busy
+    for index in c.building.values():
+        try:
+            if same_or_conflict([index.spec], spec) is not None:
+                return index.finished
+        except MongoError:
+            return index.finished
+    return None
+
+
+def _id_index_options(options: Document) -> Document:
+    return {"collation": options["collation"]} if "collation" in options else {}

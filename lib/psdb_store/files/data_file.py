@@ -1,0 +1,212 @@
+"""Data files `data/<db>/<collection>/<number>.jsonl`: append-only lines of records.
+
+- the header, first: `{"c":…,"psdb":"data","format":1,"ns":…,"uuid":…}`;
+- a record: `{"c":…,"rid":7,"o":{document}}`; a later line for the same number replaces it;
+- a deletion: `{"c":…,"gone":7}`.
+
+The manifest says how many bytes count and their digest; what follows them is the rest of a
+checkpoint that was not finished, and is cut. The digest is one BLAKE2b over the whole file,
+continued by each checkpoint (loading reads every byte, so the state is always at hand).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final, TypedDict
+
+import msgspec
+import orjson
+
+from psdb_base.extjson import EXACT
+from psdb_base.values import MISSING
+from psdb_store.failures import StorageDamagedError, newer_format
+from psdb_store.log.lines import PREFIX_BYTES, is_sound, seal
+from psdb_world.ports import Disk, DiskFile
+
+if TYPE_CHECKING:
+    from psdb_store.records.record_cache import Home
+
+FORMAT: Final = 1
+NAME: Final = re.compile(r"\d{8}\.jsonl")
+THREAD: Final = "checkpoint"
+
+_RID_AT: Final = PREFIX_BYTES + len('"rid":')
+_GONE_AT: Final = PREFIX_BYTES + len('"gone":')
+
+
+def new_digest() -> blake2b:
+    """Begin the digest of a file."""
+    return blake2b(digest_size=16)
+
+
+@dataclass(slots=True)
+class DataFile:
+    """The file that holds a collection's records as of the last checkpoint.
+
+    Attributes:
+        path: Relative to the dbpath.
+        home: Who of its records is in memory.
+        size: Bytes that count.
+        lines: Record and deletion lines in them.
+        digest: BLAKE2b state over them.
+
+    """
+
+    path: str
+    home: Home
+    size: int = 0
+    lines: int = 0
+    digest: Any = field(default_factory=new_digest)
+
+    def extend(self, data: bytes, lines: int) -> None:
+        """Count bytes that were appended."""
+        self.digest.update(data)
+        self.size += len(data)
+        self.lines += lines
+
+
+def header_line(ns: str, uuid: bytes) -> bytes:
+    """Make a data file's first line."""
+    fields = {"psdb": "data", "format": FORMAT, "ns": ns, "uuid": uuid.hex()}
+    return seal(orjson.dumps(fields)[1:])
+
+
+def record_line(rid: int, json: bytes) -> bytes:
+    """Make a record's line from its document's JSON."""
+    return seal(b'"rid":%d,"o":%b}' % (rid, json))
+
+
+def gone_line(rid: int) -> bytes:
+    """Make the line that says a record was deleted."""
+    return seal(b'"gone":%d}' % rid)
+
+
+def line_rid(line: bytes) -> tuple[int, bool]:
+    """Return the record number of a sound line and whether it is a deletion; (0, False) else."""
+    if line.startswith(b'"rid":', PREFIX_BYTES):
+        return int(line[_RID_AT : line.index(b",", _RID_AT)]), False
+    if line.startswith(b'"gone":', PREFIX_BYTES):
+        return int(line[_GONE_AT:-1]), True
+    return 0, False
+
+
+async def blocks(disk: Disk, path: str, size: int, block_bytes: int) -> AsyncIterator[bytes]:
+    """Yield the first `size` bytes of a file in pieces that end with whole lines."""
+    file = await disk.submit(THREAD, lambda: disk.open(path))
+    try:
+        offset, rest = 0, b""
+        while offset < size:
+            want = min(max(block_bytes, len(rest)), size - offset)
+            piece = await disk.submit(THREAD, _reader(file, offset, want))
+            if not piece:
+                break
+            offset += len(piece)
+            end = piece.rfind(b"\n") + 1
+            if end:
+                yield b"".join((rest, memoryview(piece)[:end]))
+                rest = b""
+            rest += piece[end:]
+        if rest:
+            yield rest
+    finally:
+        file.close()
+
+
+def _reader(file: DiskFile, offset: int, size: int) -> Callable[[], bytes]:
+    def work() -> bytes:
+        return file.read_at(offset, size)
+
+    return work
+
+
+def cut_rest(disk: Disk, path: str, size: int) -> None:
+    """Cut what a checkpoint that was not finished left behind the bytes that count."""
+    file = disk.open(path)
+    try:
+        if file.size() > size:
+            file.truncate(size)
+    finally:
+        file.close()
+
+
+def check_exists(disk: Disk, path: str) -> None:
+    """Refuse a manifest whose file is not there."""
+    if not disk.exists(path):
+        raise StorageDamagedError(path, 0, "the file is missing, the manifest names it")
+
+
+async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int) -> blake2b:
+    """Check a file's first bytes against the manifest and return the digest's state.
+
+    Raises StorageDamagedError, naming the line where one line is to blame.
+    """
+    check_exists(disk, path)
+    digest = new_digest()
+    size = 0
+    async for block in blocks(disk, path, entry["bytes"], block_bytes):
+        digest.update(block)
+        size += len(block)
+    if size == entry["bytes"] and digest.hexdigest() == entry["digest"]:
+        return digest
+    number = 0
+    async for block in blocks(disk, path, entry["bytes"], block_bytes):
+        for line in block.split(b"\n")[: block.count(b"\n")]:
+            number += 1
+            if not is_sound(line):
+                raise StorageDamagedError(path, number, "the line is damaged (checksum)")
+        if not block.endswith(b"\n"):
+            raise StorageDamagedError(path, number + 1, "the line is incomplete")
+    reason = "is shorter than" if size < entry["bytes"] else "does not have the digest in"
+    raise StorageDamagedError(path, number, f"the file {reason} the manifest")
+
+
+def check_header(path: str, line: bytes, kind: str = "data") -> None:
+    """Refuse a file of another kind or a newer format."""
+    header: dict[str, Any] = orjson.loads(line)
+    if header.get("psdb") != kind:
+        raise StorageDamagedError(path, 1, f"this is not a {kind} file")
+    if header["format"] != FORMAT:
+        raise newer_format(path, header["format"], FORMAT)
+
+
+def parse_block(block: bytes) -> list[dict[str, Any]]:
+    """Parse a block of whole lines at once."""
+    parsed: list[dict[str, Any]] = orjson.loads(b"[%b]" % block[:-1].replace(b"\n", b","))
+    return parsed
+
+
+class Line(msgspec.Struct, gc=False):
+    """A record's line, or a deletion's, parsed."""
+
+    rid: int = 0
+    o: Any = None
+    gone: int = 0
+
+
+class _Identified(msgspec.Struct, frozen=True, gc=False):
+    id: Any = msgspec.field(name="_id", default=MISSING)
+
+
+class IdLine(msgspec.Struct, gc=False):
+    """A line of which only the number and the `_id` are read; a deletion's has neither."""
+
+    rid: int = 0
+    o: _Identified = _Identified()
+
+
+parse_lines: Final = msgspec.json.Decoder(Line).decode_lines
+parse_ids: Final = msgspec.json.Decoder(IdLine).decode_lines
+
+
+def line_parser(names: list[str] | None) -> Callable[[bytes], list[Line]]:
+    """Return what parses a block; of documents it may leave out all but `_id` and these fields."""
+    # msgspec refuses names with escapes, and passes over fields whose names are not ASCII.
+    if names is None or not all(name.isascii() and name.isidentifier() for name in names):
+        return parse_lines
+    fields = dict.fromkeys(["_id", EXACT, *names], Any)
+    excerpt: Any = TypedDict("excerpt", fields, total=False)  # type: ignore[misc]
+    line: Any = msgspec.defstruct("Line", [("o", excerpt, {})], bases=(Line,))
+    return msgspec.json.Decoder(line).decode_lines

@@ -1,0 +1,195 @@
+"""Applying log entries: the one road from the log's lines back to records.
+
+Whatever has lines and not yet their effects goes here: a start (a member that receives its own
+log), a member that receives its leader's, and one that has won an election and applies the rest,
+not committed yet. What must stay true:
+
+- entries are applied in the order of the log, each once, and what undoes each is kept until it is
+  committed: a leader's own writes are undone in the same way (`versions`);
+- an entry's kind is looked at before its effects: one that cannot be carried out here is refused
+  whole, before anything of it is applied;
+- catalogue changes, and what becomes of prepared transactions, take effect when their entry is
+  committed, never before.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, Final
+
+import msgspec
+from bson.timestamp import Timestamp
+
+from psdb_base.extjson import from_json
+from psdb_base.session_id import SessionId
+from psdb_store.failures import unknown_kind
+from psdb_store.indexes.builds import index_entries, record_entries
+from psdb_store.indexes.entries import Runs
+from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.indexes.kinds import make_index
+from psdb_store.log.lines import line_hash
+from psdb_store.log.record_effects import apply_effect, apply_inserts
+from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalogue
+from psdb_store.records.catalog import Catalogue, attach_index
+from psdb_store.records.mvcc import TailEntry
+from psdb_store.records.sessions import SessionTable, read_runs
+from psdb_store.transactions.prepared import KINDS, PreparedTransactions
+from psdb_world.hybrid_clock import number_of
+
+APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
+"""Kinds of entries whose effects hold as soon as the entry is there. Those of a `prepare` wait for
+its `commit` or `abort`."""
+_parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
+_KIND_AND_PLACE: Final = itemgetter("op", "ui")
+
+
+class Applier:
+    """Applies a log to a state that holds all before it; keeps the entries not applied yet.
+
+    Attributes:
+        applied: Position of the last entry that is applied.
+        last_time: Cluster time of the last entry applied here.
+        effects: How many were applied, by their kind in the log.
+
+    """
+
+    def __init__(
+        self, catalogue: Catalogue, sessions: SessionTable, prepared: PreparedTransactions,
+        applied: Position,
+    ) -> None:
+        self._catalogue = catalogue
+        self._sessions = sessions
+        self._prepared = prepared
+        self.applied = applied
+        self.last_time = Timestamp(0, 0)
+        self._lines: deque[bytes] = deque()
+        self._built: tuple[int, dict[bytes, Index]] = (0, {})
+        self.effects: Counter[str] = Counter()
+
+    def __len__(self) -> int:
+        return len(self._lines)
+
+    def add(self, line: bytes) -> None:
+        """Take in the next entry's line."""
+        self._lines.append(line)
+
+    def take_back(self, undone: list[TailEntry]) -> None:
+        """Take in entries that were applied and undone (oldest first): they stay in the log."""
+        if undone:
+            self._lines.extendleft(reversed([entry.line for entry in undone]))
+            self.applied = undone[0].before
+
+    def next_build(self, index: int) -> int | None:
+        """Index of the next entry up to `index` that brings a finished index, None without one."""
+        for place, line in enumerate(self._lines, self.applied.index + 1):
+            if place > index:
+                return None
+            if is_catalogue(line) and _new_indexes(_parse(line)):
+                return place
+        return None
+
+    async def prepare_build(self, slice_documents: int) -> None:
+        """Build the indexes that the next entry brings, in slices; nothing is applied meanwhile."""
+        body = _parse(self._lines[0])
+        built: dict[bytes, Index] = {}
+        for effect in _new_indexes(body):
+            c = self._catalogue.by_uuid[bytes.fromhex(effect["ui"])]
+            index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
+            if isinstance(index, IdIndex):
+                continue
+            runs = Runs()
+            for records in c.batches(slice_documents):
+                runs.extend(record_entries(index, records))
+                await asyncio.sleep(0)
+            for entries in runs.drain(slice_documents):
+                index.add_all(entries)
+                await asyncio.sleep(0)
+            built[bytes(c.uuid) + index.name.encode()] = index
+        self._built = body["index"], built
+
+    def drop_above(self, index: int) -> Position:
+        """Forget entries above `index` that are not applied; return the position that is left."""
+        while self._lines and self.applied.index + len(self._lines) > index:
+            self._lines.pop()
+        if not self._lines:
+            return self.applied
+        last = self._lines[-1]
+        return Position(entry_index(last), entry_term(last), line_hash(last))
+
+    def apply_to(self, index: int, settle: Callable[[int], None]) -> Iterator[TailEntry]:
+        """Apply the entries up to `index` to memory one by one; yield what undoes each.
+
+        Args:
+            index: The last entry to apply.
+            settle: Called before each with the commit index its leader knew: catalogue changes up
+                to there have to be in effect, since the entry may rely on them.
+
+        """
+        while self._lines and self.applied.index < index:
+            line = self._lines.popleft()
+            body = _parse(line)
+            settle(min(body["commit"], self.applied.index))
+            entry = self._apply(line, body)
+            # The journal has checked the chain: the next line tells this one's hash.
+            link = entry_previous(self._lines[0]) if self._lines else line_hash(line)
+            self.applied = Position(body["index"], body["term"], link)
+            yield entry
+
+    def _apply(self, line: bytes, body: dict[str, Any]) -> TailEntry:
+        kind = body["kind"]
+        if kind not in APPLICABLE and kind not in KINDS:
+            raise unknown_kind(body["index"], kind)
+        stamp = body["time"]["$timestamp"]
+        time = self.last_time = Timestamp(stamp["t"], stamp["i"])
+        at = number_of(time)
+        entry = TailEntry(body["index"], self.applied, line, body["wall"], at)
+        if kind in KINDS:
+            self._prepared.note(entry, body)
+            return entry
+        changes: list[dict[str, Any]] = []
+        for (op, uuid), group in groupby(body["effects"], _KIND_AND_PLACE):
+            effects = list(group)
+            self.effects[op] += len(effects)
+            if op == "c":
+                changes += effects
+                continue
+            c = self._catalogue.by_uuid[bytes.fromhex(uuid)]
+            if op == "i":
+                entry.applied += apply_inserts(c, effects, at)
+            else:
+                entry.applied += [apply_effect(c, effect, at) for effect in effects]
+        if changes:
+            entry.on_commit = lambda: self._change(changes, body["wall"])
+            entry.changes_catalogue = True
+        if "lsid" in body:
+            lsid = SessionId.from_json(body["lsid"])
+            runs = read_runs(body["statements"])
+            before = self._sessions.note(lsid, body["txnNumber"], runs, body["wall"])
+            entry.session = (lsid, before)
+        return entry
+
+    def _change(self, changes: list[dict[str, Any]], wall_ms: int) -> None:
+        """Make catalogue changes take effect; a new index is filled at once."""
+        for effect in changes:
+            uuid = bytes.fromhex(effect["ui"])
+            change = from_json(effect["o"])
+            self._catalogue.apply(effect["ns"], uuid, change, wall_ms)
+            if "createIndexes" in change:
+                c = self._catalogue.by_uuid[uuid]
+                index = c.indexes[change["spec"]["name"]]
+                at, built = self._built
+                ready = built.get(uuid + index.name.encode())
+                if ready is not None and at == self.applied.index:
+                    attach_index(c, ready)
+                elif not isinstance(index, IdIndex):
+                    index.fill(index_entries(c, index))
+        self._built = 0, {}
+
+
+def _new_indexes(body: dict[str, Any]) -> list[dict[str, Any]]:
+    changes = [effect for effect in body["effects"] if effect["op"] == "c"]
+    return [effect for effect in changes if "createIndexes" in effect["o"]]

@@ -1,0 +1,69 @@
+"""Reading the committed log, and keeping its segments while somebody needs them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from psdb_base.errors import Code, MongoError
+from psdb_store.log.entry import LogEntry
+from psdb_store.log.journal import Journal
+from psdb_store.records.mvcc import Versions
+from psdb_world.hybrid_clock import number_of
+
+
+class LogReader:
+    """Reads committed entries; no segment goes whose entries are pinned."""
+
+    def __init__(self, journal: Journal, versions: Versions) -> None:
+        self._journal = journal
+        self._versions = versions
+        self._pins: dict[int, int] = {}
+        self._pin_number = 0
+
+    async def read(self, after_index: int, limit: int) -> list[LogEntry]:
+        """Return up to `limit` committed entries above `after_index`, oldest first.
+
+        Raises 136 CappedPositionLost when they are no longer in the log.
+        """
+        first = self._journal.first_index
+        if after_index + 1 < first:
+            raise MongoError(
+                Code.CAPPED_POSITION_LOST,
+                f"the log begins at entry {first}, entry {after_index + 1} is gone",
+            )
+        unpin = self.pin(after_index)
+        try:
+            lines = await self._journal.read(after_index, limit, self._versions.commit_index)
+        finally:
+            unpin()
+        return [LogEntry.parse(line) for line in lines]
+
+    async def index_before(self, time: int) -> int:
+        """Return the index behind which all entries of a time and later stand, as far as kept."""
+        low, high = self._journal.first_index, self._versions.commit_index + 1
+        if time > self._versions.committed_at:
+            return high - 1
+        while low < high:
+            middle = (low + high) // 2
+            (entry,) = await self.read(middle - 1, 1)
+            if number_of(entry.time) >= time:
+                high = middle
+            else:
+                low = middle + 1
+        return low - 1
+
+    def pin(self, after_index: int) -> Callable[[], None]:
+        """Keep the entries above `after_index` until the returned function is called."""
+        self._pin_number += 1
+        number = self._pin_number
+        self._pins[number] = after_index
+
+        def unpin() -> None:
+            self._pins.pop(number, None)
+
+        return unpin
+
+    async def trim(self, checkpointed: int) -> None:
+        """Remove segments that nobody needs, once all up to an index is in the data files."""
+        needed = min(self._pins.values(), default=self._journal.end.index)
+        await self._journal.trim(checkpointed, needed)

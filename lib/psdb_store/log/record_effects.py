@@ -1,0 +1,93 @@
+"""Effects on records, as the log has them, carried out on the state in memory."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base import diff as differences
+from psdb_base.bson_codec import encode, encode_plain
+from psdb_base.extjson import EXACT, from_json
+from psdb_base.values import Document
+from psdb_store.files.document_json import read_all_plain, read_document
+from psdb_store.indexes.builds import keys_or_none, lenient_keys
+from psdb_store.indexes.index import Index
+from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.records.batches import insert_batch, takes_batch
+from psdb_store.records.collection import Collection
+from psdb_store.records.mvcc import Applied
+from psdb_store.records.record import NOT_PLAIN, Record
+
+
+def apply_effect(c: Collection, effect: dict[str, Any], at: int) -> Applied:
+    """Apply an insert, update or delete of the time `at`; what it superseded is kept."""
+    return _APPLY[effect["op"]](c, effect, at)
+
+
+def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:
+    """Apply inserts into one collection: as a batch, unless one of them needs a look."""
+    rids = [effect["rid"] for effect in effects]
+    is_batch = len(rids) > 1 and rids == list(range(c.next_rid, c.next_rid + len(rids)))
+    found = read_all_plain([one["o"] for one in effects]) if is_batch and takes_batch(c) else None
+    if found is None:
+        return [_insert(c, effect, at) for effect in effects]
+    docs, lines = found
+    raws = encode_plain(docs)
+    return insert_batch(c, raws, docs, lines, at) or [
+        _put(c, Record(rid, raw, at), doc) for rid, raw, doc in zip(rids, raws, docs, strict=True)
+    ]
+
+
+def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:
+    raw, doc, plain = read_document(effect["o"])
+    return _put(c, Record(effect["rid"], raw, at, doc=None if plain else NOT_PLAIN), doc)
+
+
+def _put(c: Collection, record: Record, doc: Document) -> Applied:
+    c.put(record, c.key_of(doc, record.rid), record)
+    for index in c.secondary:
+        keys, paths = _new_keys(index, doc, record.rid)
+        index.note_paths(paths)
+        index.add(keys, record.rid)
+    return c, record, None
+
+
+def _update(c: Collection, effect: dict[str, Any], at: int) -> Applied:
+    old = c.records[effect["rid"]]
+    if "diff" in effect:
+        plain = old.is_plain and EXACT not in effect["diff"]
+        raw = encode(differences.apply(old.document(), from_json(effect["diff"])))
+    else:
+        raw, _, plain = read_document(effect["o"])
+    new = Record(old.rid, raw, at, old, doc=None if plain else NOT_PLAIN)
+    if c.secondary:
+        _enter_change(c, old.rid, old.document(), new.document())
+    c.replace(new, old)
+    return c, new, old
+
+
+def _enter_change(c: Collection, rid: int, old: Document, new: Document) -> None:
+    for index in c.secondary:
+        if index.ready and index.is_untouched(old, new):
+            continue
+        keys, paths = _new_keys(index, new, rid)
+        index.discard(keys_or_none(index, old), rid)
+        index.note_paths(paths)
+        index.add(keys, rid)
+
+
+def _delete(c: Collection, effect: dict[str, Any], at: int) -> Applied:
+    old = c.records[effect["rid"]]
+    doc = old.peek()
+    for index in c.secondary:
+        index.discard(keys_or_none(index, doc), old.rid)
+    c.take_out(old, c.key_of(doc, old.rid), at)
+    return c, None, old
+
+
+def _new_keys(
+    index: Index, doc: Document, rid: int
+) -> tuple[list[bytes], MultikeyPaths | None]:
+    return index.keys_and_paths(doc) if index.ready else lenient_keys(index, doc, rid)
+
+
+_APPLY: Final = {"d": _delete, "i": _insert, "u": _update}

@@ -1,0 +1,37 @@
+"""Many new documents at once, for write units and for whoever applies their entries."""
+
+from __future__ import annotations
+
+from itertools import repeat
+
+from psdb_base import order
+from psdb_base.values import MISSING, Document
+from psdb_store.indexes.maintenance import enter_all
+from psdb_store.records.collection import Collection
+from psdb_store.records.mvcc import Applied
+from psdb_store.records.record import Record
+
+
+def takes_batch(c: Collection) -> bool:
+    """Tell whether `insert_batch` asks all that there is to ask of a collection."""
+    return not c.options and c.claims is None and all(
+        index.ready and index.kind in ("btree", "hashed") for index in c.secondary
+    )
+
+
+def insert_batch(
+    c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes], at: int
+) -> list[Applied] | None:
+    """Enter plain documents, given with their JSON, under the next numbers.
+
+    Returns None, with nothing done, when an index refuses one.
+    """
+    rids = list(range(c.next_rid, c.next_rid + len(raws)))
+    ids = dict(zip(order.keys([doc.get("_id", MISSING) for doc in docs]), rids, strict=True))
+    if len(ids) < len(rids) or not c.ids.keys().isdisjoint(ids):
+        return None
+    if not enter_all(c.secondary, rids, docs):
+        return None
+    records = list(map(Record, rids, raws, repeat(at)))
+    c.extend(ids, records, lines, sum(map(len, raws)))
+    return list(zip(repeat(c), records, repeat(None)))

@@ -1,0 +1,191 @@
+"""A reader's view: the state at one cluster time, through indexes as well."""
+
+from __future__ import annotations
+
+import sys
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Self
+
+from psdb_base.errors import Code, MongoError
+from psdb_store.indexes.index import Index
+from psdb_store.records.collection import Collection
+from psdb_store.records.past_entries import version_keys
+from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_store.records.mvcc import Versions
+
+
+class View:
+    """The state at one cluster time, for as long as the view is open.
+
+    It is read by record number, by `_id`, in natural order and through any index; a writer that
+    relies on what it read claims the record first.
+
+    Attributes:
+        at: The time, as a number.
+
+    """
+
+    _deleted: Deleted | None = None
+
+    def __init__(self, versions: Versions, at: int) -> None:
+        self.at = at
+        self._versions: Versions | None = versions
+
+    def record_at(self, c: Collection, rid: int) -> Record | None:
+        """Return the version of a record that the view sees, None when there is none."""
+        record = c.records.get(rid)
+        if record is None:
+            tombstone = c.tombstones.get(rid)
+            if tombstone is None or tombstone[0] <= self.at:
+                return None
+            record = tombstone[1]
+        while record is not None and record.at > self.at:
+            record = record.prev
+        return record
+
+    def scan(
+        self, c: Collection, after: int | None, limit: int, reverse: bool = False
+    ) -> list[Record]:
+        """Return up to `limit` records that the view sees, as `Collection.scan` does."""
+        found: list[Record] = []
+        for rids in c.rid_slices(after, limit, reverse=reverse):
+            seen = [self.record_at(c, rid) for rid in rids]
+            found += [record for record in seen if record is not None]
+            if len(found) >= limit:
+                found = found[:limit]
+                break
+        c.warm([record for record in found if record.home is not None])
+        return found
+
+    def by_id(self, c: Collection, id_key: bytes) -> Record | None:
+        """Return the version of the document with this `_id` key that the view sees."""
+        rid = c.ids.get(id_key)
+        record = None if rid is None else self.record_at(c, rid)
+        if record is None and c.tombstones:
+            # Not through the index of `_id`s, which may not be built.
+            assert self._versions is not None, "the view is closed"
+            if self._deleted is None:
+                self._deleted = Deleted()
+            rid = self._deleted.find(self._versions, self, c, id_key)
+            record = None if rid is None else self.record_at(c, rid)
+        return record
+
+    def index_scan(
+        self,
+        c: Collection,
+        index: Index,
+        low: bytes,
+        high: bytes,
+        *,
+        low_inclusive: bool = True,
+        high_inclusive: bool = True,
+        after: tuple[bytes, int] | None = None,
+        reverse: bool = False,
+        limit: int,
+    ) -> list[tuple[bytes, int]]:
+        """Return about `limit` (key, rid) between two bounds, as the index was at the view.
+
+        Arguments are those of `Index.scan`. An empty list means the end; there may be more than
+        `limit` where old versions add entries.
+        """
+        assert self._versions is not None, "the view is closed"
+        bounds: dict[str, Any] = {
+            "low_inclusive": low_inclusive, "high_inclusive": high_inclusive, "reverse": reverse,
+        }  # fmt: skip
+        old = self._versions.past.entries(c, index)
+        while True:
+            now = index.scan(low, high, after=after, limit=limit, **bounds)
+            edge = now[-1] if len(now) == limit else None
+            pairs = dict.fromkeys(now)
+            if old:
+                more = index.scan(low, high, after=after, limit=sys.maxsize, tree=old, **bounds)
+                pairs.update(dict.fromkeys(up_to(more, edge, reverse=reverse)))
+            latest = dict.fromkeys(now)
+            found = [pair for pair in pairs if self._sees(c, index, pair, latest)]
+            if found or edge is None:
+                return sorted(found, key=entry_of, reverse=reverse)
+            after = edge
+
+    def _sees(
+        self, c: Collection, index: Index, pair: tuple[bytes, int], latest: dict[Any, None]
+    ) -> bool:
+        """Tell whether the version that the view sees of a record has a key."""
+        key, rid = pair
+        record = self.record_at(c, rid)
+        if record is None:
+            return False
+        if record is c.records.get(rid):
+            return pair in latest
+        return key in version_keys(index, record)
+
+    def claim(self, c: Collection, rid: int) -> Record:
+        """Return a record's latest version, to be changed; it has to be the one the view sees.
+
+        Raises MongoError 112 when the record was changed since.
+        """
+        record = c.records.get(rid)
+        if record is None or record.at > self.at:
+            raise MongoError(
+                Code.WRITE_CONFLICT,
+                "Caused by :: Write conflict during plan execution and yielding is disabled. :: "
+                "Please retry your operation or multi-document transaction.",
+            )
+        return record
+
+    def close(self) -> None:
+        """Let go of the versions kept for this view."""
+        versions, self._versions = self._versions, None
+        if versions is not None:
+            versions.close_view(self)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Deleted:
+    """What was deleted since a view, by `_id`; brought up to date when it is asked."""
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[int, bytes], int] = {}
+        self._upto = 0
+
+    def find(self, versions: Versions, view: View, c: Collection, id_key: bytes) -> int | None:
+        """Return the number of the record that had an `_id` key at the view."""
+        newest = max(self._upto, versions.commit_index)
+        gone = (
+            (entry.index, entry.at, where, old) for entry in reversed(versions.tail)
+            for where, new, old in entry.applied if new is None and old is not None
+        )
+        settled = (
+            (index, at, where, old) for index, at, _, where, new, old
+            in reversed(versions.superseded) if new is None
+        )
+        for index, at, where, old in chain(gone, settled):
+            if index <= self._upto or at <= view.at:
+                break
+            if view.record_at(where, old.rid) is not None:
+                self._known[id(where), where.id_key_of(old)] = old.rid
+        self._upto = newest  # what is not committed may be undone, and is looked at again
+        return self._known.get((id(c), id_key))
+
+
+def entry_of(pair: tuple[bytes, int]) -> bytes:
+    """Return an index entry as one value, which orders as the entries do."""
+    return pair[0] + pair[1].to_bytes(8, "big")
+
+
+def up_to(
+    pairs: list[tuple[bytes, int]], edge: tuple[bytes, int] | None, *, reverse: bool
+) -> list[tuple[bytes, int]]:
+    """Return the pairs, in order, that do not lie beyond the edge."""
+    if edge is None:
+        return pairs
+    last = entry_of(edge)
+    if reverse:
+        return [pair for pair in pairs if entry_of(pair) >= last]
+    return [pair for pair in pairs if entry_of(pair) <= last]

@@ -1,0 +1,123 @@
+"""What a start does: load the data files, then apply the log behind them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import SessionId
+from psdb_store.files.file_writer import remove_orphans
+from psdb_store.files.loading import load_collections
+from psdb_store.files.manifest import (
+    entries_of,
+    files_of,
+    membership_of,
+    position_of,
+    read_manifest,
+)
+from psdb_store.files.session_file import SessionFile, load_sessions, session_record
+from psdb_store.log.hard_state import HardState
+from psdb_store.log.journal import Journal
+from psdb_store.log.recovery import Opened, open_journal, recovered_terms, report
+from psdb_store.log.segments import Position
+from psdb_store.options import StoreOptions
+from psdb_store.records.record_cache import Cold
+from psdb_store.state_machine import StateMachine
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import World
+
+
+@dataclass(slots=True)
+class Recovered:
+    """What a start has found in a dbpath.
+
+    Attributes:
+        member: Who this member is, and what it promised.
+        state: What the log has made.
+        journal: The log.
+        cold: Records that are not in memory.
+        saved: Log position of the data files.
+        saved_format: Format of the last entry that they hold.
+        next_file: Number of the next data file.
+        session_file: The sessions' data file.
+        log_bytes: Log behind the data files.
+        terms: Index and term before the log, and `(first index, term)` of each run of entries of
+            one term in it, oldest first.
+
+    """
+
+    member: HardState
+    state: StateMachine
+    journal: Journal
+    cold: Cold
+    saved: Position
+    saved_format: int
+    next_file: int
+    session_file: SessionFile
+    log_bytes: int
+    terms: tuple[tuple[int, int], list[tuple[int, int]]]
+
+
+async def recover(
+    world: World, dbpath: str, clock: HybridClock, options: StoreOptions
+) -> Recovered:
+    """Read a dbpath, which is locked; damage in what was durable is refused."""
+    member = await HardState.open(world, dbpath)
+    started = world.clock.monotonic()
+    manifest = read_manifest(world.disk, dbpath)
+    saved = position_of(manifest)
+    stamp = manifest["time"]["$timestamp"]
+    state = StateMachine(clock, options, saved, Timestamp(stamp["t"], stamp["i"]))
+    cold = Cold(world.disk, dbpath, options.cache_bytes)
+    session_file = await _load(world, cold, manifest, state, options)
+    state.prepared.load(manifest["prepared"], saved.index, state.last_wall)
+    opened = await open_journal(world, f"{dbpath}/journal", options, saved)
+    await _replay(opened, state, member, options)
+    remove_orphans(world.disk, dbpath, files_of(manifest))
+    report(world, opened, state.catalogue, started)
+    known_terms = [(first, term) for first, term in manifest.get("terms", ())]
+    return Recovered(
+        member, state, opened.journal, cold, saved, entries_of(manifest), manifest["nextFile"],
+        session_file, sum(map(len, opened.lines)), recovered_terms(opened, known_terms),
+    )
+
+
+async def _load(
+    world: World, cold: Cold, manifest: dict[str, Any], state: StateMachine, options: StoreOptions
+) -> SessionFile:
+    """Make the collections and sessions that the manifest names, and read their files."""
+    await load_collections(
+        world, cold, state.catalogue, manifest["collections"], options, state.last_at
+    )
+    session_file = SessionFile()
+    for row in manifest["sessions"]:
+        if "path" in row:
+            session_file = await load_sessions(world.disk, cold, row, options, state.sessions)
+        else:  # format 1
+            state.sessions.put(SessionId.from_json(row["lsid"]), session_record(row))
+    membership = membership_of(manifest)
+    if membership is not None:
+        state.memberships.append(membership)
+    return session_file
+
+
+async def _replay(
+    opened: Opened, state: StateMachine, member: HardState, options: StoreOptions
+) -> None:
+    """Apply the log after the manifest, as a member does that receives it from another."""
+    for line in opened.lines:
+        state.take_in(line)
+    if options.alone and state.memberships:
+        # Before anything is applied or written: the set may never commit what is not committed.
+        raise MongoError(
+            Code.INVALID_REPLICA_SET_CONFIG,
+            "this dbpath belongs to the replica set "
+            f"{state.memberships[-1][1]['_id']}: start it with --replSet",
+        )
+    end = opened.journal.end
+    await state.replay(end.index if options.alone else opened.commit, options.slice_documents)
+    if end.term > member.term:
+        await member.advance(end.term)

@@ -1,0 +1,133 @@
+"""The state that the log makes: entries are applied, and then committed or undone.
+
+What must stay true: `versions.commit_index` <= `applier.applied` <= the log's end. What is applied
+and not committed can be undone; what is committed cannot, and whoever waited for it was told.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from bson.timestamp import Timestamp
+
+from psdb_base.values import Document
+from psdb_store.log.applier import Applier
+from psdb_store.log.commit_waiters import CommitWaiters
+from psdb_store.log.entry import membership_in
+from psdb_store.log.segments import Position, is_membership
+from psdb_store.options import StoreOptions
+from psdb_store.records.catalog import Catalogue
+from psdb_store.records.mvcc import TailEntry, Versions
+from psdb_store.records.sessions import SessionTable
+from psdb_store.transactions.prepared import PreparedTransactions
+from psdb_world.hybrid_clock import HybridClock, number_of, time_of
+
+
+class StateMachine:
+    """Records, catalogue and sessions as the log has made them, and how far.
+
+    Attributes:
+        sessions: Retryable-write records by session id.
+        catalogue: All collections.
+        versions: Undo and views; knows the commit index.
+        prepared: Transactions that wait for a decision.
+        applier: Applies entries that were made elsewhere or before a start, and keeps the rest.
+        waiters: Who waits for a commit.
+        memberships: Log index and document of the replica set's configurations in the log, oldest
+            first; the first is the one in effect at the commit index.
+        catalogue_index: Index of the last catalogue entry that is applied.
+        last_at: Cluster time of the last entry applied, as a number.
+        last_wall: Its wall time in milliseconds.
+        undone: How many entries were undone since the start.
+
+    """
+
+    def __init__(
+        self, clock: HybridClock, options: StoreOptions, position: Position, time: Timestamp
+    ) -> None:
+        """Begin with what the data files hold: the log up to a position, whose time is given."""
+        self._clock = clock
+        self.sessions = SessionTable()
+        self.catalogue = Catalogue(self.sessions)
+        self.versions = Versions(self.sessions, options.history_ms, options.history_bytes)
+        self.prepared = PreparedTransactions(self.catalogue, self.sessions)
+        self.applier = Applier(self.catalogue, self.sessions, self.prepared, position)
+        self.waiters = CommitWaiters()
+        self.memberships: list[tuple[int, Document]] = []
+        self.catalogue_index = 0
+        self.last_at = 0
+        self.last_wall = time.time * 1000
+        self.undone = 0
+        self._note_time(time)
+        self.versions.begin(position.index, self.last_time, self.last_wall)
+
+    @property
+    def last_time(self) -> Timestamp:
+        """`last_at` as a timestamp."""
+        return time_of(self.last_at)
+
+    def take_in(self, line: bytes) -> None:
+        """Keep an entry of the journal that is not applied yet."""
+        self.applier.add(line)
+        if is_membership(line):
+            self.memberships.append(membership_in(line))
+
+    def apply_to(self, index: int) -> None:
+        """Apply the entries up to `index` that were taken in."""
+        if not self.applier:
+            return
+        for entry in self.applier.apply_to(index, self.commit_to):
+            self._applied(entry)
+        self._note_time(self.applier.last_time)
+
+    async def replay(self, index: int, slice_documents: int) -> None:
+        """Apply and commit the entries up to `index` at a start, in slices."""
+        countdown = slice_documents
+        for entry in self.applier.apply_to(index, self.commit_to):
+            self._applied(entry)
+            countdown -= 1 + len(entry.applied)
+            if countdown <= 0:
+                countdown = slice_documents
+                await asyncio.sleep(0)
+        self.commit_to(self.applier.applied.index)
+        self._note_time(self.applier.last_time)
+
+    def _applied(self, entry: TailEntry) -> None:
+        """Keep what undoes an entry until it is committed."""
+        self.versions.push(entry)
+        if entry.changes_catalogue:
+            self.catalogue_index = entry.index
+        self.last_wall = entry.wall
+
+    def _note_time(self, time: Timestamp) -> None:
+        if number_of(time) > self.last_at:
+            self.last_at = number_of(time)
+            self._clock.restore(time)
+
+    def commit_to(self, index: int) -> None:
+        """Commit the applied entries up to `index`: changes take effect, waiters go on."""
+        if index <= self.versions.commit_index:
+            return
+        self.versions.committed(index)
+        while len(self.memberships) > 1 and self.memberships[1][0] <= index:
+            del self.memberships[0]
+        self.waiters.committed(index)
+
+    def undo_to(self, index: int) -> None:
+        """Undo in memory what is applied above `index`; the entries wait to be applied again."""
+        undone = self.versions.undo_to(index)
+        self.applier.take_back(undone)
+        self.undone += len(undone)
+        self.catalogue_index = min(self.catalogue_index, index)
+
+    def drop_above(self, index: int) -> Position:
+        """Undo and forget what is above `index`; return the position that is left."""
+        self.undo_to(index)
+        while self.memberships and self.memberships[-1][0] > index:
+            self.memberships.pop()
+        return self.applier.drop_above(index)
+
+    def membership_at(self, index: int) -> tuple[int, Document] | None:
+        """Return the configuration in effect at a position not before the committed one."""
+        known = [membership for membership in self.memberships if membership[0] <= index]
+        return known[-1] if known else None

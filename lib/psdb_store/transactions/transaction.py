@@ -1,0 +1,308 @@
+"""One transaction's part on one store.
+
+It reads at a view and stages what it writes. Others see nothing of that but its claims. The commit
+carries the staged effects out in their order, in one turn of the loop and one write unit: so the
+log has one entry, and undoing it is undoing any other. Conflicts are found when something is
+staged, and claims keep them from arising later: nothing is left to go wrong at the commit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, Self
+
+import orjson
+from bson.timestamp import Timestamp
+
+from psdb_base.bson_codec import decode, is_plain
+from psdb_base.diff import Along
+from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import SessionId
+from psdb_base.values import Document
+from psdb_store.latch import Latch
+from psdb_store.log.entry import SessionPart
+from psdb_store.log.segments import WITH_PREPARED
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.transactions import created_collections
+from psdb_store.transactions.apply import Step, carry_out, effects_of
+from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, Prepared
+from psdb_store.transactions.staged import FIRST_OWN, Staged
+from psdb_world.hybrid_clock import number_of
+
+if TYPE_CHECKING:
+    from psdb_store.engine import Engine
+
+
+class Transaction:
+    """What one transaction sees and has staged. Made by `OpenTransactions.begin`.
+
+    Attributes:
+        view: The snapshot it reads.
+        ended: Opens when it has ended, well or not.
+        is_open: It has not ended.
+        is_prepared: It is not: see `prepared` for what becomes of it then.
+        is_committed: It has ended well.
+        prepared: What has taken its place in the log; None where it was not prepared.
+        on_end: Called when it ends, whoever ends it.
+        steps: What it has staged, in order.
+        made: The collections that it has made, by namespace.
+        time: None: replies tell no moment, as those of a snapshot read do.
+
+    """
+
+    time = None
+    is_prepared = False
+
+    def __init__(self, engine: Engine, time: Timestamp | None) -> None:
+        self._engine = engine
+        self.view = engine.view(time)
+        self.ended = Latch()
+        self.is_open = True
+        self.is_committed = False
+        self.prepared: Prepared | None = None
+        self.on_end: Callable[[], None] = _nothing
+        self.steps: list[Step] = []
+        self.made: dict[str, Collection] = {}
+        self._real: dict[Collection, Collection] = {}
+        self._states: dict[Collection, Staged] = {}
+        self._next_rid = FIRST_OWN
+
+    def check(self) -> None:
+        """Raise 251 when it has ended, which others may have done between two steps."""
+        if not self.is_open:
+            raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
+
+    def state(self, c: Collection) -> Staged:
+        """Return a collection as the transaction sees it."""
+        state = self._states.get(c)
+        if state is None:
+            self.check()
+            self._engine.transactions.check_use(c)
+            self._engine.transactions.check_name(c.ns, self.view.at)
+            state = self._states[c] = Staged(c, self)
+        return state
+
+    def hold(self) -> None:
+        """Do nothing for a cursor: it ends with the transaction."""
+
+    def let_go(self) -> None:
+        """Do nothing when it is closed, likewise."""
+
+    @property
+    def touched(self) -> Mapping[Collection, Staged]:
+        """The collections that it has read or written."""
+        return self._states
+
+    def make(self, db: str, name: str, options: Document) -> Collection:
+        """Make a collection, which others see after the commit."""
+        self.check()
+        c = self.made[f"{db}.{name}"] = created_collections.make(self._engine, db, name, options)
+        self._states[c] = Staged(c, self)
+        return c
+
+    def add_index(self, c: Collection, spec: Document) -> None:
+        """Give a collection that it has made, and not filled yet, an index."""
+        created_collections.add_index(self._engine, c, spec)
+
+    # -- what write statements call, as they do a `WriteUnit` ------------------------------------
+
+    def insert(
+        self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False
+    ) -> Record:
+        """Stage a new document; see `WriteUnit.insert`."""
+        state = self._writable(c)
+        if doc is None:
+            doc = decode(raw)
+        record = self._version(self._next_rid, raw, doc)
+        state.put(record, c.key_of(doc, record.rid), doc)
+        self._next_rid += 1
+        self.steps.append(Step(
+            c, record, None, "upsert" if upsert else "", at=self._moment()
+        ))
+        return record
+
+    def update(
+        self, c: Collection, record: Record, raw: bytes, doc: Document | None = None,
+        old_doc: Document | None = None, *, kind: str = "replacement",
+        along: Along | None = None,
+    ) -> Record:
+        """Stage another version of a document; see `WriteUnit.update`."""
+        del old_doc
+        if doc is None:
+            doc = decode(raw)
+        new = self._version(record.rid, raw, doc)
+        self._writable(c).replace(new, record, doc)
+        self.steps.append(Step(c, new, record, kind, along, self._moment()))
+        return new
+
+    def delete(self, c: Collection, record: Record, by: str = "") -> None:
+        """Stage a deletion; see `WriteUnit.delete`."""
+        del by
+        self._writable(c).take_out(record)
+        self.steps.append(Step(c, None, record, at=self._moment()))
+
+    def _moment(self) -> int:
+        """Return a time that orders what is staged, here and on other shards."""
+        return number_of(self._engine.clock.tick())
+
+    def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
+        return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
+
+    def _writable(self, c: Collection) -> Staged:
+        self.check()
+        if c.is_capped or c.is_timeseries:
+            kind = "a capped collection" if c.is_capped else "a time-series collection"
+            raise MongoError(
+                Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,
+                f"Collection '{c.ns}' is {kind}. Writes in transactions are not allowed on "
+                f"{kind.removeprefix('a ')}s.",
+            )
+        if c.changed_at > self.view.at:
+            raise MongoError(
+                Code.WRITE_CONFLICT,
+                f"Caused by :: Unable to write to collection '{c.ns}' due to catalog changes; "
+                "please retry the operation :: Please retry your operation or multi-document "
+                "transaction.",
+            )
+        return self.state(c)
+
+    def statement(self, stmt_id: int, result: Document) -> None:
+        """Keep no results of statements: none is sent again."""
+
+    def savepoint(self) -> tuple[int, dict[int, Document]]:
+        """Make no mark: who fails in a transaction ends it."""
+        return 0, {}
+
+    def rollback_to(self, mark: Any) -> None:
+        """Undo nothing, likewise."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        pass
+
+    # -- the end ---------------------------------------------------------------------------------
+
+    async def commit_with_collections(self, by: str, lsid: SessionId, txn_number: int) -> int:
+        """Commit one that has made collections: these and all else come as one entry.
+
+        While a member of the set reads no such entries, each collection has one of its own before.
+        """
+        engine = self._engine
+        if engine.writer.entry_format < WITH_PREPARED:
+            await self._enter_collections()
+            return self.commit(by, lsid, txn_number)
+        async with engine.catalogue_lock:
+            self.check()
+            try:
+                self._check_names()
+                session = SessionPart(lsid, txn_number, COMMITTED, engine.clock.tick())
+                index = engine.writer.append_decision(session, self._effects(by), by)
+                self.is_committed = True
+                return index
+            finally:
+                self.end()
+
+    async def _enter_collections(self) -> None:
+        """Enter the collections that it has made into the catalogue; only the commit may follow."""
+        try:
+            real = await created_collections.make_real(self._engine, list(self.made.values()))
+            if not self.is_open:
+                await created_collections.take_back(self._engine, list(real.values()))
+            self.check()
+        except BaseException:
+            self.end()
+            raise
+        self._real = real
+
+    def commit(self, by: str, lsid: SessionId, txn_number: int) -> int:
+        """Carry out what is staged, in one entry; return the place in the log to wait for.
+
+        Whatever comes of it, the transaction has ended. One that has written nothing leaves no
+        entry.
+        """
+        self.check()
+        try:
+            index = self._engine.log_end
+            if self.steps:
+                self._release()
+                with self._engine.unit(by) as unit:
+                    carry_out(unit, self.steps, self._real)
+                    unit.statement(OUTCOME, {"committed": True})
+                    index = unit.commit(lsid=lsid, txn_number=txn_number)
+            self.is_committed = True
+            return index
+        finally:
+            self.end()
+
+    async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
+        """Prepare it; one that has made collections waits for other changes of the catalogue."""
+        async with self._engine.catalogue_lock if self.made else nullcontext():
+            return self.prepare_now(by, lsid, txn_number)
+
+    def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
+        """Put what is staged into the log, for another server to decide what becomes of it.
+
+        Whatever comes of it, this object has ended.
+
+        Raises:
+            MongoError: 263 while a member of the set reads no such entries.
+
+        """
+        engine = self._engine
+        self.check()
+        if engine.writer.entry_format < WITH_PREPARED:
+            self.end()
+            raise MongoError(
+                Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,
+                "a member of a shard's replica set is of an older version, which knows no "
+                "transactions over several shards",
+            )
+        try:
+            self._check_names()
+            effects = self._effects(by)
+            session = SessionPart(lsid, txn_number, [])
+            self.prepared = engine.writer.append_prepare(session, effects, by)
+            return self.prepared
+        finally:
+            self.end()
+
+    def _check_names(self) -> None:
+        """Raise 112 where somebody has made a collection of the same name meanwhile."""
+        for c in self.made.values():
+            known = self._engine.collection(c.db, c.name) is not None
+            if known or self._engine.state.prepared.undecided(c.ns) is not None:
+                raise created_collections.taken(c)
+
+    def _effects(self, by: str) -> Effects:
+        self._release()
+        lines = effects_of(self._engine, by, self.made.values(), self.steps)
+        effects: Effects = orjson.loads(b"[%b]" % b",".join(lines))
+        for effect, step in zip(effects[len(effects) - len(self.steps) :], self.steps, strict=True):
+            effect["operation"] = step.at
+        return effects
+
+    def _release(self) -> None:
+        for state in self._states.values():
+            state.release()
+
+    def end(self) -> None:
+        """Give up the claims and the view; what is staged and not committed is gone."""
+        if not self.is_open:
+            return
+        self.is_open = False
+        self._release()
+        # Its session remembers it, for as long as there is no other.
+        self._states, self.steps, self.made, self._real = {}, [], {}, {}
+        self.view.close()
+        self._engine.transactions.forget(self)
+        self.ended.open()
+        on_end, self.on_end = self.on_end, _nothing
+        on_end()
+
+
+def _nothing() -> None:
+    """Tell nobody."""

@@ -1,0 +1,357 @@
+"""A write unit: effects applied to memory at once, logged as one entry, or undone.
+
+A unit lives within one turn of the loop: no `await` may come between `Engine.unit()` and
+`commit` or `abort`. That is what makes a check and the effect that relies on it one step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from psdb_base import order
+from psdb_base.bson_codec import decode, encode, is_plain
+from psdb_base.diff import Along
+from psdb_base.errors import Code, MongoError
+from psdb_base.extjson import document_line
+from psdb_base.session_id import SessionId
+from psdb_base.shard_keys import KeyPattern
+from psdb_base.values import Document
+from psdb_store.indexes.builds import keys_or_none
+from psdb_store.indexes.index import duplicate_key_error
+from psdb_store.indexes.maintenance import plan_change, plan_keys
+from psdb_store.log import effects
+from psdb_store.log.effects import key_line
+from psdb_store.log.entry import SessionPart
+from psdb_store.records.batches import insert_batch, takes_batch
+from psdb_store.records.collection import Collection
+from psdb_store.records.mvcc import Applied, undo_effects
+from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.sessions import pack_statements
+
+if TYPE_CHECKING:
+    from psdb_store.log.log_writer import Acknowledge, LogWriter
+
+EXACT_PREFIX: Final = b'{"$psdbExact"'
+
+
+class WriteUnit:
+    """Effects on their way into one log entry; see `Engine.unit`. Usable as a context manager."""
+
+    __slots__ = (
+        "_applied", "_at", "_by", "_effects", "_keyed", "_open", "_statements", "_writer",
+    )
+
+    def __init__(
+        self, writer: LogWriter, at: int, by: str, unsharded: Collection | None = None
+    ) -> None:
+        self._by = by
+        self._keyed: tuple[Collection | None, KeyPattern | None] = unsharded, None
+        self._writer = writer
+        self._at = at
+        self._open = True
+        self._applied: list[Applied] = []
+        self._effects: list[bytes] = []
+        self._statements: dict[int, Document] = {}
+
+    # -- effects -------------------------------------------------------------------------------
+
+    def insert(
+        self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False,
+        line: bytes | None = None,
+    ) -> Record:
+        """Insert a document, which has an `_id`.
+
+        Args:
+            c: A collection that is not busy.
+            raw: Its BSON.
+            doc: What `raw` decodes to, when the caller has it.
+            upsert: It is what an update makes that has found nothing.
+            line: Its JSON, when the caller has it.
+
+        Raises:
+            MongoError: 11000 with keyPattern and keyValue, 171, 16766: the unit stays as it was.
+
+        """
+        self._check(c)
+        if doc is None:
+            doc = decode(raw)
+        rid = c.next_rid
+        id_key = c.key_of(doc, rid)
+        if id_key in c.ids:
+            raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
+        planned = plan_keys(c, doc, rid) if c.secondary else None
+        claims = c.claims
+        if claims is not None:
+            claims.check_keys(c.indexes["_id_"], (id_key,), self._by)
+            for index, keys, _ in planned or ():
+                claims.check_keys(index, keys, self._by)
+        line = line or document_line(raw, doc)
+        record = Record(rid, raw, self._at)
+        if line.startswith(EXACT_PREFIX):
+            record.doc = NOT_PLAIN
+        c.put(record, id_key, line)
+        if planned is not None:
+            for index, keys, paths in planned:
+                index.note_paths(paths)
+                index.add(keys, rid)
+        self._applied.append((c, record, None))
+        pattern = self._shard_key(c)
+        if (pattern is None and not upsert) or self._writer.entry_format == 1:
+            self._effects.append(b'%b%d,"o":%b}' % (c.log_insert, rid, line))
+        else:
+            self._effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
+        if c.options and c.is_capped:
+            self._evict(c, rid)
+        return record
+
+    def insert_all(
+        self, c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes]
+    ) -> bool:
+        """Insert plain documents, given with their JSON: all, or none when `insert` refuses one."""
+        self._check(c)
+        if not takes_batch(c):
+            mark = self.savepoint()
+            try:
+                for raw, doc, line in zip(raws, docs, lines, strict=True):
+                    self.insert(c, raw, doc, line=line)
+            except MongoError:
+                self.rollback_to(mark)
+                return False
+            return True
+        said = effects.all_inserted(
+            c, docs, lines, None if self._writer.entry_format == 1 else self._shard_key(c)
+        )
+        applied = insert_batch(c, raws, docs, lines, self._at)
+        if applied is None:
+            return False
+        self._applied += applied
+        self._effects += said
+        return True
+
+    def update(
+        self,
+        c: Collection,
+        record: Record,
+        raw: bytes,
+        doc: Document | None = None,
+        old_doc: Document | None = None,
+        *,
+        kind: str = "replacement",
+        along: Along | None = None,
+    ) -> Record:
+        """Replace a record's document by another one with the same `_id`.
+
+        Args:
+            c: A collection that is not busy.
+            record: The latest version.
+            raw: BSON of the new document.
+            doc: What `raw` decodes to, when the caller has it.
+            old_doc: What `record` decodes to, when the caller has it.
+            kind: By what it is changed, for the log: `operators`, `pipeline` or `replacement`.
+            along: Tells where operators have written, for the log too.
+
+        Raises:
+            MongoError: as `insert`.
+
+        """
+        self._check(c)
+        rid = record.rid
+        assert c.records.get(rid) is record, "an update of a version that is not the latest"
+        if doc is None:
+            doc = decode(raw)
+        if old_doc is None:
+            old_doc = record.document()
+        claims = c.claims
+        if claims is not None:
+            claims.check_record(rid, self._by)
+        planned = plan_change(c, old_doc, doc, rid) if c.secondary else None
+        if claims is not None:
+            for index, _, added, _ in planned or ():
+                claims.check_keys(index, added, self._by)
+        if self._writer.entry_format == 1:
+            line, effect = effects.updated_first(c, rid, raw, doc, old_doc)
+        else:
+            key = key_line(self._shard_key(c), doc)
+            line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
+            if c.options and c.keeps_images:
+                effect = effects.with_image(effect, record.raw, old_doc)
+        # What plain changes make of a plain document is plain.
+        plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
+        new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
+        c.replace(new, record)
+        if planned is not None:
+            for index, removed, added, paths in planned:
+                index.note_paths(paths)
+                index.discard(removed, rid)
+                index.add(added, rid)
+        self._applied.append((c, new, record))
+        self._effects.append(effect)
+        return new
+
+    def delete(self, c: Collection, record: Record, by: str = "") -> None:
+        """Delete a record, given as its latest version; `by` when it is not the unit's doing."""
+        self._check(c)
+        rid = record.rid
+        assert c.records.get(rid) is record, "a deletion of a version that is not the latest"
+        if c.claims is not None:
+            c.claims.check_record(rid, self._by)
+        doc = record.peek()
+        for index in c.secondary:
+            index.discard(keys_or_none(index, doc), rid)
+        c.take_out(record, c.key_of(doc, rid), self._at)
+        self._applied.append((c, None, record))
+        if self._writer.entry_format == 1:
+            self._effects.append(effects.deleted(c, rid, key_line(None, doc)))
+        else:
+            key = key_line(self._shard_key(c), doc)
+            effect = effects.deleted(c, rid, key, by)
+            if c.keeps_images:
+                effect = effects.with_image(effect, record.raw, doc)
+            self._effects.append(effect)
+
+    def put(self, c: Collection, doc: Document) -> None:
+        """Insert a document, or make it the one with its `_id`; no effect if it is there so."""
+        raw = encode(doc)
+        record = c.by_id(order.key(doc["_id"], c.collation))
+        if record is None:
+            self.insert(c, raw)
+        elif record.raw != raw:
+            self.update(c, record, raw)
+
+    def remove(self, c: Collection, identifier: Any) -> None:
+        """Delete the document with this `_id`, if there is one."""
+        record = c.by_id(order.key(identifier, c.collation))
+        if record is not None:
+            self.delete(c, record)
+
+    def _evict(self, c: Collection, newest: int) -> None:
+        """Delete the oldest documents of a capped collection that has grown too large."""
+        size_max = int(c.options.get("size", 0) or 0)
+        count_max = int(c.options.get("max", 0) or 0)
+        while (size_max and c.data_size_bytes > size_max) or (count_max and c.count > count_max):
+            oldest = c.scan(None, 1)[0]
+            if oldest.rid == newest:
+                break
+            self.delete(c, oldest, by="capped")
+
+    def _shard_key(self, c: Collection) -> KeyPattern | None:
+        """Return a collection's shard key, looked up once for as long as it is the same one."""
+        keyed = self._keyed
+        if keyed[0] is not c:
+            keyed = self._keyed = c, self._writer.shard_key(c)
+        return keyed[1]
+
+    def statement(self, stmt_id: int, result: Document) -> None:
+        """Note the result of one statement of a retryable write."""
+        self._statements[stmt_id] = result
+
+    def statements(self, stmt_ids: Iterable[int], result: Document) -> None:
+        """Note the same result of several statements."""
+        self._statements.update(dict.fromkeys(stmt_ids, result))
+
+    @property
+    def effects(self) -> list[bytes]:
+        """What it has done so far, as the log says it."""
+        return self._effects
+
+    # -- undoing and ending ----------------------------------------------------------------------
+
+    def savepoint(self) -> tuple[int, dict[int, Document]]:
+        """Return a mark for `rollback_to`."""
+        return len(self._applied), dict(self._statements)
+
+    def rollback_to(self, mark: tuple[int, dict[int, Document]]) -> None:
+        """Undo what was done since the mark."""
+        count, statements = mark
+        undo_effects(self._applied[count:])
+        del self._applied[count:], self._effects[count:]
+        self._statements = dict(statements)
+
+    def abort(self) -> None:
+        """Undo everything; nothing is logged."""
+        if self._open:
+            undo_effects(self._applied)
+            self._close()
+
+    def commit(
+        self, lsid: SessionId | None = None, txn_number: int | None = None,
+        wall_ms: int | None = None,
+    ) -> int:
+        """Append one entry with all effects and return its index.
+
+        Nothing is appended when there is neither an effect nor a statement; the log's end is
+        returned then, which a reply has to wait for all the same.
+
+        Args:
+            lsid: Session id of a retryable write.
+            txn_number: Its number.
+            wall_ms: Wall time of the entry; None takes the clock's.
+
+        """
+        assert self._open, "a unit is committed once"
+        retryable = lsid is not None and txn_number is not None
+        if not self._effects and not (retryable and self._statements):
+            self._close()
+            return self._writer.end
+        session = None
+        if lsid is not None and txn_number is not None:
+            session = SessionPart(lsid, txn_number, pack_statements(self._statements))
+        try:
+            index = self._writer.append_write(
+                self._at, self._effects, self._applied, session, wall_ms, self._by
+            )
+        except BaseException:
+            self.abort()
+            raise
+        self._close()
+        return index
+
+    def commit_statement(
+        self, session: SessionPart | None, wall_ms: int, acknowledge: Acknowledge
+    ) -> None:
+        """Commit the only effect of a command's only statement."""
+        (effect,) = self._effects
+        self._writer.append_statement(
+            self._at, wall_ms, effect, self._applied, session, self._by, acknowledge
+        )
+        self._open = self._writer.unit_open = False
+
+    def _close(self) -> None:
+        self._open = False
+        self._writer.unit_open = False
+
+    def _check(self, c: Collection) -> None:
+        assert self._open, "the unit has ended"
+        if c.busy is not None or c.dropped or (c.options and c.is_view):
+            raise MongoError(
+                Code.QUERY_PLAN_KILLED if c.dropped else Code.LOCK_BUSY,
+                f"collection {c.ns} {'was dropped' if c.dropped else 'is not writable now'}",
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.abort()
+
+
+def insert_alone(
+    writer: LogWriter, at: int, wall_ms: int, c: Collection, raw: bytes, id_key: bytes, line: bytes,
+    session: SessionPart | None, acknowledge: Acknowledge,
+) -> bool:
+    """Do what a unit of one `insert` of a plain document does to an unsharded collection.
+
+    Where only the `_id` could refuse it nothing has to be kept for an abort. False, with nothing
+    done, for all else.
+    """
+    if (
+        c.secondary or c.options or c.claims is not None or c.busy is not None or c.dropped
+        or id_key in c.ids
+    ):
+        return False
+    record = Record(c.next_rid, raw, at)
+    effect, applied = b'%b%d,"o":%b}' % (c.log_insert, record.rid, line), (c, record, None)
+    writer.append_statement(at, wall_ms, effect, [applied], session, "insert", acknowledge)
+    c.put(record, id_key, line)
+    return True

@@ -1,0 +1,1 @@
+"""Server startup: single processes, supervised clusters and their data directories."""

@@ -1,0 +1,63 @@
+"""`--metricsPort`: a server's figures for Prometheus, over HTTP."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_server.diagnostics.prometheus import exposition
+from psdb_server.node import Node
+from psdb_wire.channel import LocalChannel
+
+_HEAD_BYTES_MAX: Final = 16 * 1024
+_REQUEST_SECONDS: Final = 10.0
+
+
+async def listen(node: Node, addresses: list[str], port: int) -> asyncio.Server:
+    """Answer `GET /metrics` with a node's figures."""
+    asks = LocalChannel(node.handle, lambda: 0)
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            async with asyncio.timeout(_REQUEST_SECONDS):
+                head = await reader.readuntil(b"\r\n\r\n")
+                writer.write(await _reply(asks, head))
+                await writer.drain()
+        except (asyncio.IncompleteReadError, asyncio.LimitOverrunError, OSError, TimeoutError):
+            pass  # it went away, or never spoke HTTP
+        finally:
+            writer.close()
+
+    return await asyncio.start_server(serve, addresses, port, limit=_HEAD_BYTES_MAX)
+
+
+async def _reply(asks: LocalChannel, head: bytes) -> bytes:
+    method, _, rest = head.partition(b" ")
+    path = rest.partition(b" ")[0].partition(b"?")[0]
+    if method not in (b"GET", b"HEAD") or path not in (b"/", b"/metrics"):
+        return _response("404 Not Found", "The figures are at /metrics\n")
+    try:
+        data = (await asks.command("admin", {"getDiagnosticData": 1}))["data"]
+    except MongoError as error:
+        return _response("503 Service Unavailable", f"{error.message}\n")
+    return _response("200 OK", exposition(data, labels_of(data)), head=method == b"HEAD")
+
+
+def labels_of(data: Document) -> dict[str, str]:
+    """Return the exporter's labels of a server: its role, its set and its state there."""
+    status, members = data["serverStatus"], data.get("replSetGetStatus")
+    labels = {"cl_role": str(status["process"])}
+    if members:
+        labels |= {"rs_nm": str(members["set"]), "rs_state": str(members["myState"])}
+    return labels
+
+
+def _response(status: str, text: str, *, head: bool = False) -> bytes:
+    body = text.encode()
+    start = (
+        f"HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
+        f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n"
+    )
+    return start.encode() + (b"" if head else body)

@@ -1,0 +1,1 @@
+"""Client tools: backup, restore, import, export, status and health checks."""

@@ -1,0 +1,213 @@
+"""One change stream over those of all shards, in the order of the tokens.
+
+An event is given when every other shard has passed its token: it has an event behind it, or has
+told that none below will come. A shard that has nothing to tell is told the time that others wait
+for. Its primary then writes an entry without effect, one for all who wait, whose time is behind it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from psdb_base import bson_codec, resume_tokens
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.context import Env
+from psdb_query.event_pipeline import EventPipeline, check_size, with_document
+from psdb_query.stages.model import Run
+from psdb_router.change_streams.shard_stream import ShardStream, token_of
+from psdb_router.reads.aggregation import RouterPorts, read_all
+from psdb_server.dispatch.operations import Operation
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+
+_EVENTS_MAX: Final = 1000
+_SILENT_SECONDS: Final = 10
+
+
+class MergedEvents:
+    """A cursor's source over the streams of all shards.
+
+    Attributes:
+        exhausted: What the stream is about is gone, and that was told.
+
+    """
+
+    def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
+        """Give events above the token `start`; `open` brings the shards' streams."""
+        self._ports = ports
+        self._returned = ports.router.routing.returned
+        self._pipeline = pipeline
+        self._env = env
+        self._given = start
+        self._names: list[str] = []
+        self._streams: list[ShardStream] = []
+        self._news = asyncio.Event()
+        self.exhausted = False
+
+    @property
+    def _router(self) -> Router:
+        return self._ports.router
+
+    def open(self, names: list[str], streams: list[ShardStream]) -> None:
+        """Take the streams of the shards of these names."""
+        self._names, self._streams = names, streams
+
+    def news(self) -> None:
+        """Wake who waits: something has come from a shard."""
+        self._news.set()
+
+    @property
+    def resume_token(self) -> str:
+        """From where a stream goes on that has seen what this one has given."""
+        if self.exhausted or not self._streams:
+            return self._given
+        return max(self._given, min(_floor(stream) for stream in self._streams))
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` events; none when there are none yet."""
+        self._ports.passthrough.follow(op)
+        while True:
+            taken = self._take(min(count or _EVENTS_MAX, _EVENTS_MAX))
+            if not taken:
+                return []
+            await self.check_shards()
+            shown = await self._shown([raw for _, raw in taken])
+            for raw in shown:
+                check_size(raw)
+            self._given = max([taken[-1][0], self._given, *map(token_of, shown[-1:])])
+            if shown or self.exhausted:
+                return shown
+            op.check()
+
+    def _take(self, count: int) -> list[tuple[str, bytes]]:
+        """Take the next events that no other shard can be ahead of."""
+        taken: list[tuple[str, bytes]] = []
+        while len(taken) < count and not self.exhausted:
+            ahead = [stream for stream in self._streams if stream.events]
+            if not ahead:
+                break
+            first = min(ahead, key=lambda stream: stream.events[0][0])
+            token = first.events[0][0]
+            behind = self._behind(token)
+            if behind:
+                self._hurry(behind, token)
+                break
+            taken.append(first.events.popleft())
+            self.exhausted = first.at_end and not first.events
+        if not taken:
+            self._check_failures()
+        return taken
+
+    def _behind(self, token: str) -> list[ShardStream]:
+        """Return the shards that may still have an event before a token."""
+        return [
+            stream for stream in self._streams
+            if not stream.events and not stream.at_end and stream.passed <= token
+        ]
+
+    def _hurry(self, behind: list[ShardStream], token: str) -> None:
+        time = resume_tokens.parse({"_data": token}).time
+        for stream in behind:
+            stream.ask()
+            stream.tell(time)
+
+    def _check_failures(self) -> None:
+        for stream in self._streams:
+            if stream.failure is not None and not stream.events:
+                raise stream.failure.anew()
+
+    async def check_shards(self) -> None:
+        """Raise 234, after which drivers resume, when the cluster has other shards by now.
+
+        Whoever is not known yet after an event was committed has later ones only.
+        """
+        names = [name for name, _ in await self._router.routing.shards()]
+        if names != self._names:
+            raise shards_changed()
+        check_here(self._router, self._ports.passthrough.body["$db"], self._returned)
+
+    async def _shown(self, raws: list[bytes]) -> list[bytes]:
+        """Return events with the documents that the client asks for, through its stages."""
+        pipeline = self._pipeline
+        looks_up = pipeline.wanted.full_document == "updateLookup"
+        if pipeline.passes and not looks_up:
+            return raws
+        events = [bson_codec.decode(raw) for raw in raws]
+        if looks_up:
+            events = [
+                with_document(event, await self._look_up(event))
+                if event["operationType"] == "update" else event
+                for event in events
+            ]
+        shown = await pipeline.run(events, Run(self._ports, self._env))
+        return [bson_codec.encode(event) for event in shown if event["_id"]["_data"] > self._given]
+
+    async def _look_up(self, event: Document) -> Document | None:
+        """Return the document that an update was about, on whichever shard it is now."""
+        ns = event["ns"]
+        found: Document | None = None
+        async for batch in read_all(self._ports, ns["db"], ns["coll"], event["documentKey"]):
+            found = found or batch[0]
+        return found
+
+    async def wait(self, op: Operation, milliseconds: int) -> bool:
+        """Return True when there may be more events, False after a time."""
+        if self.exhausted or milliseconds <= 0:
+            return False
+        self._news.clear()
+        for stream in self._streams:
+            if not stream.events:
+                stream.ask()
+        try:
+            async with asyncio.timeout(milliseconds / 1000):
+                await self._news.wait()
+        except TimeoutError:
+            await self.check_shards()
+            self._keep_up()
+            return False
+        op.check()
+        return True
+
+    def _keep_up(self) -> None:
+        """Tell shards that have long been silent the time, so that the resume token moves on."""
+        times = [resume_tokens.parse({"_data": _floor(one)}).time for one in self._streams]
+        latest = max(times, default=0)
+        for stream, time in zip(self._streams, times, strict=True):
+            if (latest >> 32) - (time >> 32) >= _SILENT_SECONDS:
+                stream.tell(latest)
+
+    async def close(self) -> None:
+        """Close all shards' cursors."""
+        self.exhausted = True
+        streams, self._streams = self._streams, []
+        await asyncio.gather(*(stream.close() for stream in streams))
+
+
+def _floor(stream: ShardStream) -> str:
+    """Return a token below which a shard has nothing more to give."""
+    if stream.events:
+        time = resume_tokens.parse({"_data": stream.events[0][0]}).time
+        return resume_tokens.high_water_mark(time)
+    return stream.passed
+
+
+def shards_changed() -> MongoError:
+    """Return the error of a stream that has to be opened again, on other shards."""
+    return MongoError(
+        Code.RETRY_CHANGE_STREAM, "The shards of the cluster have changed: resume the change stream"
+    )
+
+
+def check_here(router: Router, db: str, returned: dict[str, str]) -> None:
+    """Raise 280 for a stream of a database that is on another engine, or was since `returned`."""
+    routing = router.routing
+    since = [name for name, at in routing.returned.items() if returned.get(name) != at]
+    for name in (*routing.away, *since):
+        if db in (name, "admin"):
+            raise MongoError(
+                Code.CHANGE_STREAM_FATAL_ERROR,
+                f"database {name} has moved to another engine, whose changes this stream lacks",
+            )

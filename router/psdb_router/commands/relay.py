@@ -1,0 +1,76 @@
+"""The lane of requests whose collection is on one shard, in another process.
+
+They are passed on undecoded (see `psdb_server.dispatch.templates`). Only the router knows users' rights and
+may say what a request relies on, so this is for clients without a login, and for messages whose
+varying bytes are one filter or one statement. What a shard sends back as stale takes the road.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, cast
+
+from psdb_base.errors import MongoError
+from psdb_router.catalog.routing_table import Target
+from psdb_router.commands.direct import is_sent_back
+from psdb_server.dispatch.error_labels import labelled
+from psdb_server.dispatch.templates import Answer, Precedent
+from psdb_wire.connection import Connection
+from psdb_wire.frames import OP_MSG, Message, parse
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+
+_WRITES: Final = ("insert", "update")
+
+
+def may_relay(known: Precedent) -> bool:
+    """Tell whether such requests leave nothing at the router: no cursor, no transaction."""
+    return (
+        known.account is None and known.generic.autocommit is None
+        and known.db not in ("admin", "config")
+        and (known.name in _WRITES or known.body.get("singleBatch") is True)
+    )
+
+
+def relay(router: Router, known: Precedent, connection: Connection) -> Answer:
+    """Pass a request on; None when it has to take the road."""
+    target = router.routing.known(known.db, known.target)
+    if type(target) is not Target or target.is_foreign or target.moved or router.watches_requests:
+        return None
+    if known.name not in _WRITES:
+        if not known.elements.startswith(b"\x03filter\0"):
+            return None
+    elif known.varying and known.only_element() is None:
+        return None
+    if known.after is not None or not router.sessions.renew(known.lsid):
+        return None
+    return _passed_on(router, target, known, connection)
+
+
+async def _passed_on(
+    router: Router, target: Target, known: Precedent, connection: Connection
+) -> bytes | None:
+    message = Message(
+        known.raw, known.request_id, 0, OP_MSG, 0, b"", decoded=known.body, routed=target.routed
+    )
+    operations = router.operations
+    op = operations.begin(connection, known.name, known.db)
+    op.ns, op.command, op.lsid, op.forwarded = known.ns, known.body, known.lsid, True
+    try:
+        reply = await target.channel.forward(connection, message)
+    except MongoError as error:
+        return router.error_message(labelled(error, known.body), message)
+    except asyncio.CancelledError:
+        if op.killed is None or connection.closed:
+            raise
+        return router.error_message(op.killed, message)
+    finally:
+        operations.end(op)
+    assert reply is not None, "the command wants a reply"
+    if is_sent_back(reply, written=known.name in _WRITES):
+        return cast("bytes", await router.handle(connection, parse(known.raw)))
+    if known.name in _WRITES:
+        operations.counters.statements[known.name] += 1
+    router.keep_up(reply)
+    return reply

@@ -1,0 +1,156 @@
+"""The way to one database on another engine.
+
+That engine checks no versions, so the router holds a lease on the database's row (see
+`psdb_configsvr.foreign.leases`). A write begins under a lease and is acknowledged under one; a read
+is answered when the row is known to have been the same at its end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_router.foreign import plain
+from psdb_router.servers.requests import decoded
+from psdb_router.servers.selection import only_reads
+from psdb_router.servers.shards import OneServer, Shard
+from psdb_server.dispatch import replies
+from psdb_server.dispatch.error_labels import labelled
+from psdb_wire.channel import LocalConnection
+from psdb_wire.connection import Connection
+from psdb_wire.frames import OP_MSG, Message, build_op_msg, parse
+from psdb_wire.pool import ConnectionPool
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+
+_RENEW_SECONDS: Final = 0.2
+_HELD_SECONDS: Final = 0.05
+_SESSIONS_MAX: Final = 100_000
+
+
+class ForeignDatabase(OneServer):
+    """A `Shard` for the commands on one database, as long as its row is this one."""
+
+    def __init__(self, router: Router, row: Document, engine: Document, way: Shard) -> None:
+        self._router = router
+        self._row = row
+        self._engine = engine
+        self._way = way
+        self._mask = router.world.random.below(2**62)
+        self._now = router.world.clock.monotonic
+        self._begin_until = self._end_until = float("-inf")
+
+    async def forward(self, connection: Connection, message: Message) -> bytes:
+        """Run a client's command there."""
+        body = message.decoded or bson_codec.decode(message.body)
+        try:
+            elements = await self._run(connection, body, message.sequences)
+        except MongoError as error:
+            told = labelled(error, body) if self._engine["replicaSet"] else error
+            elements = replies.document_elements(replies.error_document(told))
+        raw = replies.close_body(elements + self._router.reply_times())
+        return build_op_msg(message.request_id, message.request_id, raw)
+
+    async def command(self, db: str, command: Document) -> Document:
+        """Run a command of the router's own."""
+        elements = await self._run(LocalConnection(0), {**command, "$db": db}, [])
+        return decoded(replies.close_body(elements))
+
+    def pools(self) -> list[ConnectionPool]:
+        """Return none: the connections are those of the engine's shard."""
+        return []
+
+    async def close(self) -> None:
+        """Do nothing, for the same reason."""
+
+    async def _run(
+        self, connection: Connection, body: Document, sequences: list[tuple[str, list[bytes]]]
+    ) -> bytes:
+        if "autocommit" in body or "fromRouter" in body:
+            await self._lease(begun=False)  # it may be back
+            what = "transactions" if "autocommit" in body else "pipelines over several databases"
+            raise MongoError(
+                Code.COMMAND_NOT_SUPPORTED,
+                f"database {self._row['_id']} is on shard {self._row['primary']}, which is another "
+                f"engine: {what} cannot use it",
+            )
+        command = plain.command_for(body, self._engine, self._mask)
+        raw = bson_codec.encode(command)
+        whole = build_op_msg(1, 0, raw, sequences=sequences)
+        message = Message(whole, 1, 0, OP_MSG, 0, raw, sequences, decoded=command)
+        if only_reads(body):
+            reply = await self._way.forward(connection, message)
+            if self._now() >= self._end_until and "killCursors" not in body:
+                await self._confirm(body)
+        else:
+            while self._now() >= self._begin_until:
+                if await self._lease(begun=False):
+                    break
+                await asyncio.sleep(_HELD_SECONDS)
+            self._refuse_retry(body)
+            reply = await self._write(connection, message)
+        assert reply is not None, "the command wants a reply"
+        return plain.reply_elements(parse(reply).body, self._mask)
+
+    async def _confirm(self, body: Document) -> None:
+        try:
+            await self._lease(begun=False)
+        except MongoError as error:
+            if "getMore" in body and error.code == Code.STALE_DB_VERSION:
+                message = f"database {self._row['_id']} was moved or dropped"
+                raise MongoError(Code.QUERY_PLAN_KILLED, message) from None
+            raise
+
+    def _refuse_retry(self, body: Document) -> None:
+        """Raise 217 for a write that is sent again to an engine which would do it again."""
+        if "txnNumber" not in body or "stmtIds" in body or self._engine["replicaSet"]:
+            return
+        sent, session = self._router.sent_once, bytes(body["lsid"]["id"])
+        if sent.get(session, -1) >= body["txnNumber"]:
+            raise MongoError(
+                Code.INCOMPLETE_TRANSACTION_HISTORY,
+                f"shard {self._row['primary']} has no retryable writes: the first attempt at this "
+                "write may have had its effect",
+            )
+        sent.pop(session, None)
+        sent[session] = body["txnNumber"]
+        if len(sent) > _SESSIONS_MAX:
+            del sent[next(iter(sent))]
+
+    async def _write(self, connection: Connection, message: Message) -> bytes | None:
+        renewing = asyncio.get_running_loop().create_task(self._renew())
+        try:
+            reply = await self._way.forward(connection, message)
+        finally:
+            renewing.cancel()
+        with suppress(MongoError):
+            if self._now() < self._end_until or await self._lease(begun=True):
+                return reply
+        raise MongoError(
+            Code.CONFLICTING_OPERATION_IN_PROGRESS,
+            f"database {self._row['_id']} may have moved during this write: its effect is unknown",
+        )
+
+    async def _renew(self) -> None:
+        """Keep a move waiting for as long as a write runs."""
+        while True:
+            await asyncio.sleep(_RENEW_SECONDS)
+            with suppress(MongoError):
+                await self._lease(begun=True)
+
+    async def _lease(self, *, begun: bool) -> bool:
+        """Ask for a lease, for new writes or those that have begun; StaleDbVersion after a move."""
+        asked = self._now()
+        reply = await self._router.routing.config.command("admin", {
+            "_configsvrLease": self._row["_id"], "version": self._row["version"], "begun": begun,
+        })
+        if reply["seconds"]:
+            self._end_until = max(self._end_until, asked + reply["seconds"])
+            if not begun:  # a write that begins last has time to ask for more
+                self._begin_until = asked + reply["seconds"] / 2
+        return bool(reply["seconds"])

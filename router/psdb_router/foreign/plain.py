@@ -1,0 +1,83 @@
+"""Messages as any client sends them, and another engine's replies in the shape of a shard's."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bson.int64 import Int64
+
+from psdb_base import bson_codec
+from psdb_base.values import Document
+from psdb_server.dispatch.replies import close_body, document_elements
+
+_OURS: Final = frozenset({
+    "$audit", "$clusterTime", "runtimeConstants", "stmtId", "stmtIds",
+})
+_THEIRS: Final = frozenset({
+    "$clusterTime", "$configTime", "$topologyTime", "electionId", "opTime", "operationTime",
+    "topologyVersion",
+})
+
+
+def command_for(body: Document, engine: Document, mask: int) -> Document:
+    """Return a command without what only this cluster, or not this engine, understands."""
+    command = {name: value for name, value in body.items() if name not in _OURS}
+    if not engine["replicaSet"]:
+        command.pop("txnNumber", None)
+    if "lsid" in command:
+        command["lsid"] = {"id": command["lsid"]["id"]}
+        if not engine["sessions"]:
+            del command["lsid"]
+    concern = dict(command.pop("readConcern", None) or {})
+    if concern.pop("afterClusterTime", None) is not None:
+        # Its clock is another one. Its primary has all that the client has seen.
+        command.pop("$readPreference", None)
+    if concern:
+        command["readConcern"] = concern
+    if type(command.get("getMore")) is Int64:
+        command["getMore"] = Int64(command["getMore"] ^ mask)
+    elif "killCursors" in command and type(command.get("cursors")) is list:
+        command["cursors"] = _masked(command["cursors"], mask)
+    return command
+
+
+def reply_elements(body: bytes, mask: int) -> bytes:
+    """Return a reply's elements: `ok: 0` or the cursor first, and none of the engine's times.
+
+    An engine may count its cursors from 1. Under the mask they differ from all others here.
+    """
+    found = _elements(body)
+    cursor = found.pop("cursor", None)
+    reply = _decoded(*(element for name, element in found.items() if name not in _THEIRS))
+    if reply.pop("ok", 0) != 1:
+        return document_elements({"ok": 0.0, **reply})
+    for name in ("cursorsKilled", "cursorsNotFound"):
+        if name in reply:
+            reply[name] = _masked(reply[name], mask)
+    head = b""
+    if cursor is not None:
+        inner = _elements(cursor[len(_CURSOR) :])
+        batch = inner.pop("firstBatch", b"") + inner.pop("nextBatch", b"")
+        rest = _decoded(*inner.values())
+        number = rest.pop("id")
+        rest = {"id": Int64(number and number ^ mask), "ns": rest.pop("ns"), **rest}
+        head = _CURSOR + close_body(batch + document_elements(rest))
+    return head + document_elements({**reply, "ok": 1.0})
+
+
+_CURSOR: Final = b"\x03cursor\x00"
+
+
+def _masked(numbers: list[object], mask: int) -> list[object]:
+    return [Int64(one ^ mask) if type(one) is Int64 else one for one in numbers]
+
+
+def _elements(raw: bytes) -> dict[str, bytes]:
+    return {
+        name: b"%c%b\x00%b" % (kind, name.encode(), value)
+        for name, kind, value in bson_codec.fields(raw)
+    }
+
+
+def _decoded(*elements: bytes) -> Document:
+    return bson_codec.decode(close_body(b"".join(elements)))

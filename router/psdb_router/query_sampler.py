@@ -1,0 +1,73 @@
+"""Samples of the queries that pass a router, for `analyzeShardKey`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from bson.binary import Binary
+
+from psdb_base import bson_codec
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_router.servers.requests import ARRAYS
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.dispatch.command import Request
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+
+READS: Final = ("find", "aggregate", "count", "distinct")
+WRITES: Final = ("update", "delete", "findAndModify")
+_SAMPLE_BYTES_MAX: Final = 16 * 1024
+
+
+class QuerySampler:
+    """Takes the first query of a collection in each interval, and saves them now and then.
+
+    Attributes:
+        analyzers: The collections that are sampled, with this router's rate.
+
+    """
+
+    def __init__(self, router: Router) -> None:
+        self._router = router
+        self.analyzers: dict[str, Document] = {}
+        self._taken: list[Document] = []
+
+    def look_at(self, request: Request) -> None:
+        """Take a command if it is its turn; of a batch, the first statement."""
+        name, world = request.command.name, self._router.world
+        analyzer = self.analyzers.get(f"{request.db}.{request.target}")
+        now = world.clock.monotonic()
+        if analyzer is None or name not in READS + WRITES or now < analyzer.get("next", now):
+            return
+        analyzer["next"] = now + 1 / analyzer["samplesPerSecond"]
+        command = {key: value for key, value in request.body.items() if key not in GENERIC_FIELDS}
+        for key, raws in request.message.sequences:
+            command[key] = [bson_codec.decode(raw) for raw in raws[:1]]
+        if type(command.get(ARRAYS.get(name, ""))) is list:
+            command[ARRAYS[name]] = command[ARRAYS[name]][:1]
+        if len(bson_codec.encode(command)) <= _SAMPLE_BYTES_MAX:
+            self._taken.append({
+                "_id": Binary(world.random.uuid(), 4), "ns": analyzer["_id"],
+                "collectionUuid": analyzer["collUuid"], "cmdName": name, "cmd": command,
+            })
+
+    async def save(self) -> None:
+        """Give the config servers what was taken; while they are away it is lost."""
+        taken, self._taken = self._taken, []
+        if taken:
+            with suppress(MongoError):
+                await self._router.routing.config.command(
+                    "config", {"insert": "sampledQueries", "documents": taken, "ordered": False}
+                )
+
+    async def saved(self, spec: Document) -> list[Document]:
+        """Return the samples of all routers that match a filter."""
+        await self.save()
+        reply = await self._router.routing.config.command(
+            "config", {"find": "sampledQueries", "filter": spec, "batchSize": 1_000_000}
+        )
+        rows: list[Document] = reply["cursor"]["firstBatch"]
+        return rows

@@ -1,0 +1,65 @@
+"""Which of the router's requests get through where the connections to a server are taken.
+
+A server may hold up everything but what frees it: `fsyncUnlock`, `killOp`, the end of a
+transaction. And cursors that wait for news may be as many as there are clients.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.int64 import Int64
+
+from psdb_base.values import Document
+from psdb_server.dispatch.replies import read_cursor
+from psdb_server.sessions.transactions import ENDING
+from psdb_wire.frames import BODY_AT
+from psdb_wire.pool import Lane
+
+_CONTROL: Final = ENDING | {
+    "configureFailPoint", "connPoolStats", "currentOp", "endSessions", "fsync", "fsyncUnlock",
+    "getLog", "getParameter", "hello", "hostInfo", "isMaster", "ismaster", "killAllSessions",
+    "killAllSessionsByPattern", "killCursors", "killOp", "killSessions", "lockInfo", "ping",
+    "refreshSessions", "serverStatus", "setParameter", "shutdown", "top",
+}
+_CURSORS_MAX: Final = 100_000
+
+
+class Lanes:
+    """Tells the lane of each request to a server; remembers which cursors wait for news."""
+
+    def __init__(self) -> None:
+        self._waiting: dict[int, None] = {}
+
+    def of(self, body: Document) -> Lane:
+        """Return the lane of a command."""
+        name = next(iter(body), "")
+        if name == "getMore" and type(body[name]) is Int64:
+            return Lane.PATIENT if body[name] in self._waiting else Lane.ORDINARY
+        return Lane.CONTROL if name in _CONTROL or name.startswith("_") else Lane.ORDINARY
+
+    def note(self, body: Document, reply: bytes) -> None:
+        """Take note of a cursor that a reply opens or ends."""
+        name = next(iter(body), "")
+        if name == "getMore" and type(body[name]) is Int64:
+            if body[name] in self._waiting:
+                cursor = read_cursor(reply[BODY_AT:])
+                if cursor is None or not cursor[0]:
+                    del self._waiting[body[name]]
+        elif _waits(name, body):
+            cursor = read_cursor(reply[BODY_AT:])
+            if cursor is not None and cursor[0]:
+                if len(self._waiting) >= _CURSORS_MAX:
+                    del self._waiting[next(iter(self._waiting))]
+                self._waiting[Int64(cursor[0])] = None
+
+
+def _waits(name: str, body: Document) -> bool:
+    """Tell whether a command opens a cursor that waits for news."""
+    if name == "find":
+        return bool(body.get("awaitData"))
+    pipeline: Any = body.get("pipeline") if name == "aggregate" else None
+    return (
+        type(pipeline) is list and bool(pipeline)
+        and type(pipeline[0]) is dict and "$changeStream" in pipeline[0]
+    )

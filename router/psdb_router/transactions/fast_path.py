@@ -1,0 +1,58 @@
+"""A router's books of transactions that take the express lane of a shard in its process."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from psdb_router.catalog.routing_table import Target
+from psdb_router.servers.shards import LocalShard
+from psdb_router.transactions.sessions import Part, RoutedTransaction, with_token
+from psdb_server.dispatch.templates import Answer, Lane, Precedent
+from psdb_wire.connection import Connection
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+
+
+def _going_on(router: Router, known: Precedent) -> RoutedTransaction | None:
+    found = None if known.lsid is None else router.transactions.latest.get(known.lsid)
+    if found is None or found.number != known.txn_number or found.refused is not None:
+        return None
+    return found
+
+
+def write(
+    router: Router, target: Target, lane: Lane, known: Precedent, connection: Connection
+) -> Answer:
+    """Pass on a write that begins a transaction, or goes to a shard that has it."""
+    lsid, number, latest = known.lsid, known.txn_number, router.transactions.latest
+    if lsid is None or number is None:
+        return None
+    transaction = _going_on(router, known)
+    if known.generic.start_transaction:
+        earlier = latest.get(lsid)
+        if earlier is not None and (earlier.number >= number or not earlier.ended):
+            return None
+        transaction = RoutedTransaction(router, lsid.document, number, known.read_concern)
+        transaction.parts[target.channel] = Part(target.channel, target.shard)
+    elif transaction is None or target.channel not in transaction.parts:
+        return None
+    reply = lane(known, connection)
+    if reply is None:
+        return None
+    part = transaction.parts[target.channel]
+    part.begun = part.writes = True
+    latest[lsid] = transaction
+    return bytes(with_token(reply, transaction))
+
+
+def commit(router: Router, known: Precedent, connection: Connection) -> Answer:
+    """Pass on the commit of a transaction of one shard."""
+    transaction = _going_on(router, known)
+    if transaction is None or len(transaction.parts) != 1:
+        return None
+    (channel,) = transaction.parts
+    shard = channel.node if type(channel) is LocalShard else None
+    lane = None if shard is None else shard.lane(known, None)
+    transaction.ended = True
+    return None if lane is None else lane(known, connection)

@@ -1,0 +1,313 @@
+"""The transactions of the sessions that a router serves.
+
+Every shard that a transaction reaches has a part of it. The first command there begins the part,
+whoever makes it: the client's own messages go on as they came, and what the router asks besides is
+made a part as well. With read concern `snapshot` all parts read at one time, which the router
+chooses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.int64 import Int64
+from msgspec.structs import replace
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import SessionId
+from psdb_base.values import Document
+from psdb_router.catalog.routing_table import STALE_CODES
+from psdb_router.servers.requests import is_error
+from psdb_server.dispatch.command import RawReply
+from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+    from psdb_router.servers.shards import Shard
+    from psdb_server.dispatch.command import Request
+    from psdb_wire.connection import Connection
+
+_OWN_FIELDS: Final = frozenset({
+    "autocommit", "lsid", "readConcern", "startTransaction", "txnNumber", "writeConcern",
+})
+
+
+class Part:
+    """A transaction's part on one shard.
+
+    Attributes:
+        channel: The way to the shard.
+        shard: Its name.
+        begun: The shard knows the transaction.
+        writes: A command that writes has been sent there.
+
+    """
+
+    __slots__ = ("begun", "channel", "shard", "writes")
+
+    def __init__(self, channel: Shard, shard: str) -> None:
+        self.channel = channel
+        self.shard = shard
+        self.begun = self.writes = False
+
+
+class RoutedTransaction:
+    """One transaction of one session.
+
+    Args:
+        router: The router.
+        session: Whose, as commands name it.
+        number: Its `txnNumber`.
+        read_concern: That of its first command.
+
+    Attributes:
+        lsid, number: Whose, and its `txnNumber`.
+        parts: By the ways to their shards, in the order in which they were reached.
+        ended: Its commit or abort has come by.
+        are_reads_confirmed: What it has read where it has not written will not be undone.
+        refused: Why it was ended here; None where it was not.
+
+    """
+
+    def __init__(
+        self, router: Router, session: Document, number: int, read_concern: Document
+    ) -> None:
+        self.router = router
+        self.lsid = SessionId.read(session)
+        self.number = number
+        self._session = session
+        self._read_concern = read_concern
+        self._chooses_time = (
+            self._read_concern.get("level") == "snapshot"
+            and "atClusterTime" not in self._read_concern
+        )
+        self.parts: dict[Shard, Part] = {}
+        self.ended = self.are_reads_confirmed = False
+        self.refused: MongoError | None = None
+        if self._chooses_time:
+            self._choose_time()
+
+    # -- what goes to the shards -----------------------------------------------------------------
+
+    async def forward(
+        self, connection: Connection, channel: Shard, message: Message
+    ) -> bytes | None:
+        """Send a message to a shard as a part of the transaction; return the reply."""
+        part = self.parts.get(channel)
+        if part is None:
+            part = Part(channel, self.router.routing.name_of(channel))
+            self.parts[channel] = part
+        body = message.decoded
+        assert body is not None, "the router has decoded it"
+        part.writes = part.writes or next(iter(body)) in _WRITING
+        reply = await channel.forward(connection, self._message(message, body, part))
+        if reply is not None:
+            self.router.keep_up(reply)
+        if not part.begun:
+            part.begun = code_of(reply) not in _NOT_BEGUN
+        return reply
+
+    def _choose_time(self) -> None:
+        """Choose the time at which all parts read: the latest that is known here.
+
+        No client has seen a later one by this router, so `afterClusterTime` is met.
+        """
+        clock = self.router.clock
+        time = clock.now if clock.now.time else clock.tick()
+        self._read_concern = {"level": "snapshot", "atClusterTime": time}
+
+    async def begin_anew(self) -> bool:
+        """Choose another time, for the first statement to be run once more; False: not again.
+
+        A shard that has kept no old versions yet does so from the first time it is asked for them.
+        """
+        if not self._chooses_time:
+            return False
+        self._chooses_time = False
+        if not await abort_parts(self):
+            return False  # a shard may still have what it did
+        self.parts = {}
+        self._choose_time()
+        return True
+
+    def _message(self, message: Message, body: Document, part: Part) -> Message:
+        """Return a message as the shard has to see it: the first one there begins the part."""
+        if "autocommit" in body and "startTransaction" in body and not part.begun:
+            if "atClusterTime" not in self._read_concern:
+                return message
+        elif "autocommit" in body and part.begun and "startTransaction" not in body:
+            return message
+        return remade(message, self._command(body, part))
+
+    def _command(self, command: Document, part: Part) -> Document:
+        own = {name: value for name, value in command.items() if name not in _OWN_FIELDS}
+        return {**own, **self.fields(part)}
+
+    def fields(self, part: Part | None = None) -> Document:
+        """Return what makes a command a part of it; for a shard that knows it, or one that does."""
+        fields: Document = {
+            "lsid": self._session, "txnNumber": Int64(self.number), "autocommit": False,
+        }
+        if part is not None and not part.begun:
+            fields["startTransaction"] = True
+            if self._read_concern:
+                fields["readConcern"] = self._read_concern
+        # The shard may not have heard yet of the time at which the transaction reads, or has
+        # written elsewhere: what it writes now comes after that in change streams.
+        fields["$clusterTime"] = {"clusterTime": self.router.clock.now}
+        return fields
+
+    @property
+    def written(self) -> list[Part]:
+        """The parts that have written; the first one's shard knows how the transaction ends."""
+        return [part for part in self.parts.values() if part.writes and part.begun]
+
+
+_WRITING: Final = frozenset({
+    "bulkWrite", "create", "createIndexes", "delete", "findAndModify", "insert", "update",
+})
+_NOT_BEGUN: Final = STALE_CODES | {int(Code.SNAPSHOT_TOO_OLD)}
+"""With these errors a shard refuses a command before it makes it a part of the transaction."""
+
+
+def code_of(reply: Any) -> int:
+    """Return the code of a shard's reply that is an error, else 0."""
+    if type(reply) is not bytes or not is_error(reply[BODY_AT:]):
+        return 0
+    code: int = bson_codec.decode(reply[BODY_AT:]).get("code", 0)
+    return code
+
+
+def remade(message: Message, body: Document) -> Message:
+    """Return a message with another body."""
+    raw_body = bson_codec.encode(body)
+    raw = build_op_msg(message.request_id, 0, raw_body, sequences=message.sequences)
+    return replace(
+        message, raw=raw, body=raw_body, flags=0, decoded=body, generic=None, compressor=None
+    )
+
+
+def _begun_by(request: Request, router: Router) -> RoutedTransaction:
+    generic = request.generic
+    assert generic.txn_number is not None, "checked with the generic arguments"
+    return RoutedTransaction(
+        router, request.body["lsid"], generic.txn_number, generic.read_concern
+    )
+
+
+class RoutedTransactions:
+    """The latest transaction of each session, as far as this router has served it."""
+
+    def __init__(self, router: Router) -> None:
+        self._router = router
+        self.latest: dict[SessionId, RoutedTransaction] = {}
+        self._aborting: list[asyncio.Task[bool]] = []
+
+    async def enter(self, request: Request) -> RoutedTransaction:
+        """Return the transaction that a command is part of, begun by it or before.
+
+        Raises:
+            MongoError: 225 for a number that the session has left, 251 for one that this router
+                has not seen begin, or has ended.
+
+        """
+        known = self.find(request)
+        if request.generic.start_transaction:
+            if known is not None:
+                raise MongoError(
+                    Code.CONFLICTING_OPERATION_IN_PROGRESS,
+                    f"txnNumber {known.number} for session {known.lsid.id.hex()} already started",
+                )
+            begun = _begun_by(request, self._router)
+            earlier = self.latest.get(begun.lsid)
+            self.latest[begun.lsid] = begun
+            if earlier is not None:
+                await self.abort(earlier)
+            return begun
+        if known is None:
+            raise unknown(request)
+        if known.refused is not None:
+            raise aborted(known)
+        return known
+
+    def find(self, request: Request) -> RoutedTransaction | None:
+        """Return the transaction that a command names, None where this router has not seen it."""
+        generic = request.generic
+        assert generic.lsid is not None, "checked with the generic arguments"
+        assert generic.txn_number is not None, "checked with the generic arguments"
+        known = self.latest.get(generic.lsid)
+        if known is not None and generic.txn_number < known.number:
+            raise MongoError(
+                Code.TRANSACTION_TOO_OLD,
+                f"txnNumber {generic.txn_number} is less than last txnNumber {known.number} seen "
+                f"in session {known.lsid.id.hex()}",
+            )
+        return known if known is not None and known.number == generic.txn_number else None
+
+    async def abort(self, transaction: RoutedTransaction) -> None:
+        """End a transaction on its shards, which would else end it when its time is over."""
+        if transaction.ended:
+            return
+        transaction.ended = True
+        await abort_parts(transaction)
+
+    def abort_soon(self, transaction: RoutedTransaction) -> None:
+        """End a transaction for which nobody waits any more, as others may wait for its end."""
+        task = asyncio.get_running_loop().create_task(abort_parts(transaction))
+        self._aborting.append(task)
+        task.add_done_callback(self._aborting.remove)
+
+    def forget(self, lsid: SessionId) -> None:
+        """Forget a session that has ended; its shards are told as well."""
+        self.latest.pop(lsid, None)
+
+
+def unknown(request: Request) -> MongoError:
+    """Return the error for a transaction that this router has not seen begin."""
+    return MongoError(
+        Code.NO_SUCH_TRANSACTION,
+        f"cannot continue txnId {request.generic.txn_number} for session "
+        f"{request.generic.lsid.id.hex() if request.generic.lsid else ''} with txnRetryCounter 0",
+    )
+
+
+def aborted(transaction: RoutedTransaction) -> MongoError:
+    """Return the error for a transaction that was ended here."""
+    return MongoError(
+        Code.NO_SUCH_TRANSACTION,
+        f"Transaction {transaction.number} has been aborted.",
+    )
+
+
+async def abort_parts(transaction: RoutedTransaction) -> bool:
+    """End all parts of a transaction; False when a shard has not said so, and time does it."""
+
+    async def end(part: Part) -> bool:
+        try:
+            await part.channel.command("admin", {"abortTransaction": 1, **transaction.fields()})
+        except MongoError as error:
+            return error.code == Code.NO_SUCH_TRANSACTION
+        return True
+
+    return all(await asyncio.gather(
+        *(end(part) for part in transaction.parts.values() if part.begun)
+    ))
+
+
+def with_token(reply: Any, transaction: RoutedTransaction) -> Any:
+    """Return a reply with what lets another router ask how the transaction has ended.
+
+    The shard that it names is the first one written to: who has only read may begin anew.
+    """
+    written = transaction.written
+    token: Document = {"recoveryToken": (
+        {"recoveryShardId": written[0].shard} if written else {}
+    )}
+    if type(reply) is dict:
+        return reply | token
+    elements = bson_codec.encode(token)[4:-1]
+    if type(reply) is RawReply:
+        return RawReply(reply.elements + elements)
+    return append_fields(reply, elements) if type(reply) is bytes else reply

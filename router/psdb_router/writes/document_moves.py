@@ -1,0 +1,155 @@
+"""Documents that an update of their shard key gives to another shard.
+
+Within a transaction the shard that had such a document takes it out and names it in its reply; it
+is inserted from here where it belongs, as a part of the same transaction. A retryable write is
+refused by the shard, with nothing done, and becomes a transaction of its own: that of its session
+and its number. As in MongoDB, one that is sent again after that is answered with 217.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_versions import Routed
+from psdb_base.values import Document
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.fresh import until_fresh
+from psdb_router.catalog.routing_table import STALE_CODES
+from psdb_router.servers.requests import decoded
+from psdb_router.transactions.commands import commit_own
+from psdb_router.transactions.sessions import RoutedTransaction, abort_parts
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
+from psdb_wire.channel import error_of
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+    from psdb_router.servers.passthrough import Passthrough
+
+T = TypeVar("T")
+LEAVING: Final = "leaving"
+"""The field of a shard's reply with the documents it has taken out; of its error in their stead."""
+LEAVING_MARK: Final = b"leaving\x00"
+"""How a reply looks that may have it."""
+ATTEMPTS_MAX: Final = 12
+_PAUSE_SECONDS: Final = 0.002
+_CONVERTED: Final = (
+    "Update operation was converted into a distributed transaction because the document being "
+    "updated would move shards and that transaction failed."
+)
+
+
+def would_leave(error: MongoError) -> bool:
+    """Tell whether a shard has refused a retryable write that has to become a transaction."""
+    return error.code == Code.WOULD_CHANGE_OWNING_SHARD and LEAVING in error.extra
+
+
+def not_alone() -> MongoError:
+    """Return the error of such an update that is one of several statements."""
+    return MongoError(
+        Code.INVALID_OPTIONS,
+        "Document shard key value updates that cause the doc to move shards must be sent with "
+        "write batch of size 1",
+    )
+
+
+async def settle(
+    router: Router, passthrough: Passthrough, db: str, name: str, reply: Document
+) -> Document:
+    """Insert the documents that a shard has taken out; return its reply without them.
+
+    No error says that the routing is stale: the update is not to be sent again, as it is done.
+    """
+    for document in reply.pop(LEAVING, ()):
+        try:
+            await _insert(router, passthrough, db, name, document)
+        except MongoError as error:
+            if error.code in STALE_CODES:
+                raise MongoError(Code.WRITE_CONFLICT, error.message) from error
+            if error.code != Code.DUPLICATE_KEY:
+                raise
+            raise error.with_context("During insert stage of updating a shard key").with_context(
+                "Failed to update document's shard key field. There is either an orphan for this "
+                "document or _id for this collection is not globally unique."
+            ) from error
+    return reply
+
+
+async def _insert(
+    router: Router, passthrough: Passthrough, db: str, name: str, document: Document
+) -> None:
+    raw = bson_codec.encode(document)
+
+    async def once() -> None:
+        found = await router.routing.find(db, name, create=False)
+        if isinstance(found, ChunkMap):
+            shard = found.shard_of(found.pattern.key(document))
+            channel = await router.routing.shard(shard)
+            routed: Routed | None = found.routed(shard)
+        else:
+            channel, routed = found.channel, found.routed
+        command = {
+            "insert": name, "bypassDocumentValidation": True, "bypassEmptyTsReplacement": True,
+            **passthrough.writing(),
+            # So the insert is later than the deletion: change streams tell them in this order.
+            "$clusterTime": {"clusterTime": router.clock.now},
+        }
+        body = decoded(
+            await passthrough.send(channel, db, command, routed, [("documents", [raw])])
+        )
+        for row in body.get("writeErrors", ()):
+            error = error_of({**row, "ok": 0.0})
+            error.extra.pop("index", None)
+            raise error
+
+    await until_fresh(router.routing, f"{db}.{name}", once)
+
+
+async def as_transaction(
+    router: Router, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
+) -> tuple[T, Document]:
+    """Run a retryable write as a transaction; again when it met another one and was undone.
+
+    Returns:
+        What `work` returns, and the reply to the commit.
+
+    """
+    client, op = passthrough.body, passthrough.op
+    concern = {name: client[name] for name in ("writeConcern",) if name in client}
+    for attempt in range(1, ATTEMPTS_MAX + 1):
+        transaction = RoutedTransaction(router, client["lsid"], int(client["txnNumber"]), {})
+        op.transaction = transaction
+        try:
+            return await work(), await commit_own(transaction, concern)
+        except MongoError as error:
+            if not await _is_undone(transaction, error) or attempt == ATTEMPTS_MAX:
+                raise _outside(error) from error
+        except asyncio.CancelledError:
+            router.transactions.abort_soon(transaction)
+            raise
+        finally:
+            op.transaction = None
+        await asyncio.sleep(_PAUSE_SECONDS * attempt**2)
+    raise AssertionError("the last attempt returns or raises")
+
+
+async def _is_undone(transaction: RoutedTransaction, error: MongoError) -> bool:
+    """Abort a transaction; tell whether it may be begun anew by the same number.
+
+    Not when a shard has not answered, as what was sent there may still be on its way; nor when it
+    was to be committed: its coordinator goes on telling all shards what it has decided.
+    """
+    if transaction.ended:
+        return False
+    aborted = await abort_parts(transaction)
+    return aborted and is_transient(error.code) and error.code not in RETRYABLE_CODES
+
+
+def _outside(error: MongoError) -> MongoError:
+    """Return an error as a client sees it that has begun no transaction: without its labels."""
+    plain = MongoError(error.code, error.message, extra=dict(error.extra))
+    return plain if error.code == Code.DUPLICATE_KEY else plain.with_context(_CONVERTED)
+

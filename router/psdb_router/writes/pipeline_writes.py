@@ -1,0 +1,185 @@
+"""What `$out` and `$merge` write when a pipeline runs on the router."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Final
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.collation.spec import Collation
+from psdb_query.context import Env
+from psdb_query.stages.output import MergeKey, MergeStatement, MergeTarget, OutTarget, not_updated
+from psdb_query.stages.ports import Batch
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.reads.aggregation import list_indexes
+from psdb_router.writes.sharded_writes import WriteRun
+from psdb_router.writes.statements import Result, Write
+from psdb_server.arguments.namespaces import OUT_PREFIX
+
+if TYPE_CHECKING:
+    from psdb_router.reads.aggregation import RouterPorts
+
+_UNIT_DOCUMENTS: Final = 256
+SIMPLE: Final = {"locale": "simple"}
+
+
+async def out(ports: RouterPorts, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
+    """Fill a collection and put it in the target's place, on the database's primary shard."""
+    router, db = ports.router, target.database
+    found = await router.routing.find(db, target.collection, create=True)
+    if isinstance(found, ChunkMap):
+        raise MongoError(
+            28769, f"namespace '{found.ns}' is sharded so it can't be used for $out"
+        )
+    home = await router.routing.primary_target(db, create=True)
+    name = f"{OUT_PREFIX}{router.world.random.uuid().hex()}"
+    listed = await home.channel.command(db, {
+        "listCollections": 1, "filter": {"name": target.collection},
+    })
+    old = next(iter(listed["cursor"]["firstBatch"]), None)
+    await home.channel.command(db, {"create": name, **_options(target, old)})
+    try:
+        if old is not None:
+            specs = await list_indexes(home.channel, db, target.collection)
+            there = [spec["name"] for spec in await list_indexes(home.channel, db, name)]
+            specs = [
+                {"collation": SIMPLE, **spec} for spec in specs if spec["name"] not in there
+            ]  # what is listed without a collation must not take over the collection's
+            if specs:
+                await home.channel.command(db, {"createIndexes": name, "indexes": specs})
+        async for batch in batches:
+            for at in range(0, len(batch), _UNIT_DOCUMENTS):
+                part = batch[at : at + _UNIT_DOCUMENTS]
+                await _insert(ports, db, name, part)
+                await ports.checkpoint(len(part))
+        ports.op.check()
+        fields: Document = {"to": f"{db}.{target.collection}", "dropTarget": True}
+        if found.moved is None:
+            await home.channel.command("admin", {"renameCollection": f"{db}.{name}", **fields})
+        else:
+            await router.rename_everywhere(f"{db}.{name}", fields)
+    except BaseException:
+        await home.channel.command(db, {"drop": name})
+        raise
+
+
+def _options(target: OutTarget, old: Document | None) -> Document:
+    """Return the options of the collection that takes the place of an old one."""
+    ns = f"{target.database}.{target.collection}"
+    if old is None:
+        return {} if target.time_series is None else {"timeseries": target.time_series}
+    if target.time_series is not None and old["type"] != "timeseries":
+        raise MongoError(
+            7268700,
+            "Cannot create a time-series collection from a non time-series collection or view.",
+        )
+    if old["type"] == "view":
+        raise MongoError(
+            Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"Namespace {ns} is a view, not a collection"
+        )
+    options: Document = old["options"]
+    if options.get("capped"):
+        raise MongoError(17152, f"namespace '{ns}' is capped so it can't be used for $out")
+    if target.time_series is not None:
+        there = options["timeseries"]
+        if any(there.get(field) != value for field, value in target.time_series.items()):
+            raise MongoError(
+                7406103,
+                "Time-series options provided must match the existing time-series collection, "
+                f"namespace '{ns}'",
+            )
+    return options
+
+
+async def _insert(ports: RouterPorts, db: str, name: str, batch: list[Document]) -> None:
+    result = await _run(ports, db, name, _inserts(batch), ordered=True)
+    for _index, error in result.errors:
+        raise error
+
+
+def _inserts(batch: list[Document]) -> list[Write]:
+    return [
+        Write(number, "insert", document, bson_codec.encode(document))
+        for number, document in enumerate(batch)
+    ]
+
+
+async def _run(
+    ports: RouterPorts, db: str, name: str, writes: list[Write], *, ordered: bool
+) -> Result:
+    passthrough = ports.passthrough
+    options: Document = {"ordered": ordered}
+    if "bypassDocumentValidation" in passthrough.body:
+        options["bypassDocumentValidation"] = passthrough.body["bypassDocumentValidation"]
+    return await WriteRun(ports.router, passthrough, db, name, options).all(writes)
+
+
+async def merge_key(ports: RouterPorts, target: MergeTarget) -> MergeKey:
+    """Find by what documents are the same; there has to be a unique index for it."""
+    db, name, on = target.database, target.collection, target.on
+    found = await ports.router.routing.find(db, name, create=True)
+    names = found.pattern.names if isinstance(found, ChunkMap) else ()
+    whole = tuple(dict.fromkeys(("_id", *names)))
+    if on is None or sorted(on) == sorted(whole):
+        return MergeKey(whole)
+    for spec in await ports.indexes_of(db, name):
+        unique = spec.get("unique") or spec["name"] == "_id_"
+        if (
+            unique and sorted(spec["key"]) == sorted(on) and "partialFilterExpression" not in spec
+            and Collation.parse(spec.get("collation", SIMPLE)) == target.collation
+        ):
+            return MergeKey(on, bool(spec.get("sparse")))
+    raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
+
+
+async def merge(
+    ports: RouterPorts, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
+) -> MongoError | None:
+    """Write a batch into the target as `$merge` says; return the first error of a statement."""
+    failed: MongoError | None = None
+    statements = target.statements(batch, env, key)
+    for at in range(0, len(statements), _UNIT_DOCUMENTS):
+        part = statements[at : at + _UNIT_DOCUMENTS]
+        error = await _merge_part(ports, target, part)
+        failed = failed or error
+        await ports.checkpoint(len(part))
+    return failed
+
+
+async def _merge_part(
+    ports: RouterPorts, target: MergeTarget, statements: list[MergeStatement]
+) -> MongoError | None:
+    """Write some documents, all of them though one may fail."""
+    collation = SIMPLE if target.collation is None else target.collation.document()
+    if statements[0].kind == "insert":
+        writes = _inserts([statement.document for statement in statements])
+    else:
+        writes = [
+            Write(number, "update", _update(statement, collation))
+            for number, statement in enumerate(statements)
+        ]
+    result = await _run(ports, target.database, target.collection, writes, ordered=False)
+    for _index, error in result.errors:
+        return not_updated(error)
+    if statements[0].must_match and result.matched < len(statements):
+        return MongoError(
+            Code.MERGE_STAGE_NO_MATCHING_DOCUMENT,
+            "$merge could not find a matching document in the target collection for at least one "
+            "document in the source collection",
+        )
+    return None
+
+
+def _update(statement: MergeStatement, collation: Document) -> Document:
+    """Return a statement as an update command has it."""
+    spec: Document = {
+        "q": statement.filter, "u": statement.update, "multi": False, "upsert": statement.upsert,
+        "collation": collation,
+    }
+    if statement.constants is not None:
+        spec["c"] = statement.constants
+    if statement.supplied:
+        spec["upsertSupplied"] = True
+    return spec

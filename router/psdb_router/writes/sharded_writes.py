@@ -1,0 +1,448 @@
+"""Writes over several shards: batches split by shard, errors put back in their places.
+
+A statement goes to the shard that owns its key. Ordered statements go in runs of neighbours for
+one shard; unordered ones to all shards at once. A shard that finds the routing stale has not
+executed the statement: it goes out again after a look at the catalogue, with its number and its
+statement id unchanged.
+
+An update or delete of many goes to every shard that may hold matches. Each shard's part is about
+the ranges it owned by the routing used. If some shards are stale, the next attempt is about
+exactly the ranges of their parts, wherever these are now: no document is hit twice or left out.
+
+An update or delete of one document whose key is not known asks the shards for a match first,
+and then goes to one of them, about that document.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import Range
+from psdb_base.shard_versions import Routed, lineage
+from psdb_base.values import Document
+from psdb_router.catalog import targeting
+from psdb_router.catalog.chunk_map import ChunkMap, Piece
+from psdb_router.catalog.fresh import until_fresh
+from psdb_router.catalog.routing_table import STALE_CODES, Target
+from psdb_router.reads.queries import context_of
+from psdb_router.servers.passthrough import Passthrough
+from psdb_router.servers.requests import ARRAYS
+from psdb_router.writes.document_moves import (
+    LEAVING,
+    as_transaction,
+    not_alone,
+    settle,
+    would_leave,
+)
+from psdb_router.writes.keyless_writes import ATTEMPTS_MAX, Look, is_overtaken, must_contain_key
+from psdb_router.writes.statements import Result, Write
+from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_wire.channel import error_of
+
+if TYPE_CHECKING:
+    from psdb_router.server import Router
+
+
+class WriteRun:
+    """Statements of one kind on one collection, on their way.
+
+    Args:
+        router: The router.
+        passthrough: Of the client's command.
+        db: The database.
+        name: The collection.
+        options: Fields of the command beside the statements and the generic arguments.
+        statement_ids: The statements' numbers in the session, where they are not their places.
+
+    Attributes:
+        size: How many statements the client's command has.
+
+    """
+
+    def __init__(
+        self, router: Router, passthrough: Passthrough, db: str, name: str, options: Document,
+        statement_ids: list[int] | None = None,
+    ) -> None:
+        self.router = router
+        self.passthrough = passthrough
+        self.db = db
+        self.name = name
+        self.ns = f"{db}.{name}"
+        self.options = options
+        self.ordered = bool(options.get("ordered", True))
+        self.statement_ids = statement_ids
+        self.result = Result()
+        self.size = 0
+
+    async def all(self, writes: list[Write]) -> Result:
+        """Run all statements."""
+        self.size = max(self.size, len(writes))
+        pending = deque(writes)
+        while pending:
+            try:
+                await until_fresh(self.router.routing, self.ns, partial(self._round, pending))
+            except MongoError as error:
+                if error.code not in STALE_CODES:
+                    raise
+                self._give_up(pending, error)
+                break
+            if self.ordered and self.result.errors:
+                break
+        self.result.errors.sort(key=lambda pair: pair[0])
+        self.result.upserted.sort(key=lambda row: row["index"])
+        return self.result
+
+    async def _round(self, pending: deque[Write]) -> None:
+        """Run the next statements and take those away that are done; raise when all were stale.
+
+        There may be as many rounds as statements, so none looks at more than it sends.
+        """
+        found = await self.router.routing.find(self.db, self.name, create=True)
+        taken, again, stale = await self._some(found, pending)
+        if stale is not None and stale.code in STALE_CODES and len(again) == taken:
+            raise stale
+        for _ in range(taken):
+            pending.popleft()
+        pending.extendleft(reversed(again))
+
+    def _give_up(self, pending: deque[Write], stale: MongoError) -> None:
+        """Fail the statements that are left: the command as a whole must not be run again."""
+        error = MongoError(
+            Code.QUERY_PLAN_KILLED,
+            f"the routing of {self.ns} does not come to rest: {stale.message}",
+        )
+        left = islice(pending, 1 if self.ordered else None)
+        self.result.errors += [(write.index, error) for write in left]
+
+    async def _some(
+        self, found: ChunkMap | Target, pending: deque[Write]
+    ) -> tuple[int, list[Write], MongoError | None]:
+        """Run the next statements; return how many, which go out again, and what was stale."""
+        if pending[0].left is not None and isinstance(found, Target) and found.moved:
+            found = found.moved  # it was unsharded in the middle of a write of many
+        planned: dict[str, list[Write]] = {}
+        for write in pending:
+            try:
+                shards = self._shards(found, write)
+            except MongoError as error:
+                if planned:
+                    break
+                self.result.errors.append((write.index, error))
+                return 1, [], None
+            if write.leaves or len(shards) != 1 or (write.multi and isinstance(found, ChunkMap)):
+                if planned:
+                    break
+                stale = await self._alone(found, write, shards)
+                return 1, [] if stale is None else [write], stale
+            if self.ordered and planned and shards[0] not in planned:
+                break
+            planned.setdefault(shards[0], []).append(write)
+        done = await asyncio.gather(
+            *(self._batch(found, shard, part) for shard, part in planned.items())
+        )
+        stale = next((error for _left, error in done if error is not None), None)
+        again = {write.index for left, _error in done for write in left}
+        taken = sum(map(len, planned.values()))
+        return taken, [write for write in islice(pending, taken) if write.index in again], stale
+
+    def _shards(self, found: ChunkMap | Target, write: Write) -> list[str]:
+        """Return the shards a statement is for."""
+        if write.left is not None:
+            self._follow(found, write)
+        if isinstance(found, Target):
+            return [found.shard]
+        pattern = found.pattern
+        if write.kind == "insert":
+            return [found.shard_of(pattern.key(write.document))]
+        spec = write.document.get("q", {})
+        if type(spec) is not dict:
+            return found.owners[:1]
+        collation = write.document.get("collation")
+        key = targeting.exact_key(pattern, spec, collation)
+        if write.elsewhere:
+            return found.owners
+        if key is not None:
+            return [found.shard_of(key)]
+        body = {**self.options, "collation": collation or found.row.get("defaultCollation")}
+        context, env = context_of(self.router, body)
+        ranges = targeting.key_ranges(pattern, spec, context, env)
+        if write.document.get("upsert"):
+            return self._upsert_shards(found, write, ranges)
+        return found.shards_of(ranges) or found.owners[:1]
+
+    def _follow(self, found: ChunkMap | Target, write: Write) -> None:
+        """Keep what is left of a write of many over a resharding; 175 for another collection."""
+        now = found.moved if isinstance(found, Target) else found
+        if now is None or lineage(now.row) != lineage(write.of):
+            raise MongoError(
+                Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or sharded anew meanwhile"
+            )
+        if now.row["timestamp"] != write.of["timestamp"]:
+            write.former += ({"key": write.of["key"], "ranges": _bounds(write.left or [])},)
+            write.left = [piece for shard in now.owners for piece in now.pieces_of(shard)]
+            write.of = now.row
+
+    def _upsert_shards(
+        self, found: ChunkMap, write: Write, ranges: list[Range]
+    ) -> list[str]:
+        """Return the one shard of a filter that names the whole key, else all that there are."""
+        is_point = len(ranges) == 1 and ranges[0][1] == targeting.after_prefix(ranges[0][0])
+        if is_point and not found.shards_of(ranges)[1:]:
+            return found.shards_of(ranges)
+        if write.multi:
+            raise must_contain_key()
+        return found.owners
+
+    # -- one shard -------------------------------------------------------------------------------
+
+    def _command(self, kind: str, writes: list[Write]) -> Document:
+        """Make the command for some statements, without them."""
+        command = {kind: self.name, **self.options, **self.passthrough.writing()}
+        if "txnNumber" in command:
+            command["stmtIds"] = [self._statement_id(write) for write in writes]
+        return command
+
+    def _statement_id(self, write: Write) -> int:
+        if self.statement_ids is not None and write.index < len(self.statement_ids):
+            return self.statement_ids[write.index]
+        return write.index
+
+    async def _batch(
+        self, found: ChunkMap | Target, shard: str, writes: list[Write],
+        routed: Routed | None = None,
+    ) -> tuple[list[Write], MongoError | None]:
+        """Send statements to a shard; return those that it found stale."""
+        kind = writes[0].kind
+        if isinstance(found, ChunkMap):
+            channel = await self.router.routing.shard(shard)
+            routed = routed or found.routed(shard)
+        else:
+            channel, routed = found.channel, found.routed
+        raws = [w.raw if w.kind == "insert" else bson_codec.encode(w.document) for w in writes]
+        command = self._command(kind, writes)
+        body = bson_codec.decode(await self.passthrough.send(
+            channel, self.db, command, routed, [(ARRAYS[kind], raws)],
+        ))
+        if body.get("ok") != 1.0:
+            error = error_of(body)
+            if self.router.routing.learn(error, self.ns):
+                return writes, error
+            raise error
+        return await self.take(writes, body)
+
+    async def take(
+        self, writes: list[Write], body: Document
+    ) -> tuple[list[Write], MongoError | None]:
+        """Count what a shard did; return what it found stale, and what it did not come to.
+
+        Documents that it has taken out are inserted where they belong.
+        """
+        if LEAVING in body:
+            if self.size > 1:
+                raise not_alone()
+            await settle(self.router, self.passthrough, self.db, self.name, body)
+        stale: list[Write] = []
+        stale_error: MongoError | None = None
+        failed: set[int] = set()
+        for row in body.get("writeErrors", ()):
+            error = error_of({**row, "ok": 0.0})
+            error.extra.pop("index", None)
+            at = int(row["index"])
+            failed.add(at)
+            if self.router.routing.learn(error, self.ns):
+                stale.append(writes[at])
+                stale_error = error
+            elif error.code == Code.WOULD_CHANGE_OWNING_SHARD:
+                writes[at].leaves = would_leave(error)
+                writes[at].elsewhere = not writes[at].leaves
+                stale.append(writes[at])
+                stale_error = stale_error or error
+            else:
+                self.result.errors.append((writes[at].index, error))
+        upserted: dict[int, Any] = {
+            row["index"]: row["_id"] for row in body.get("upserted", ())
+        }
+        self._count(writes, body, upserted)
+        if self.ordered and failed:
+            first = min(failed)
+            if stale:
+                stale = writes[first:]
+            writes = writes[:first]
+        for at, write in enumerate(writes):
+            if at not in failed:
+                self.result.done.add(write.index)
+        if "writeConcernError" in body:
+            self.result.concern_error = body["writeConcernError"]
+        return stale, stale_error
+
+    def _count(
+        self, writes: list[Write], body: Document, upserted: dict[int, Any]
+    ) -> None:
+        result, n = self.result, int(body.get("n", 0))
+        kind = writes[0].kind
+        if kind == "insert":
+            result.inserted += n
+        elif kind == "delete":
+            result.deleted += n
+        else:
+            result.matched += n - len(upserted)
+            result.modified += int(body.get("nModified", 0))
+        for at, identifier in upserted.items():
+            result.upserted.append({"index": writes[at].index, "_id": identifier})
+
+    # -- several shards --------------------------------------------------------------------------
+
+    async def _alone(
+        self, found: ChunkMap | Target, write: Write, shards: list[str]
+    ) -> MongoError | None:
+        """Run a statement that is not for exactly one shard; return why it goes out again."""
+        try:
+            if write.leaves:
+                await self._as_transaction(write)
+                return None
+            assert isinstance(found, ChunkMap)
+            if write.multi:
+                await self._multi(found, write, shards)
+            else:
+                await self._one_of(found, write, shards)
+        except MongoError as error:
+            write.leaves = would_leave(error)
+            if write.leaves or self.router.routing.learn(error, self.ns):
+                return error
+            if error.code in INTERRUPTION_CODES:
+                raise
+            self.result.errors.append((write.index, error))
+            return None
+        self.result.done.add(write.index)
+        return None
+
+    async def _as_transaction(self, write: Write) -> None:
+        """Run an update that gives its document to another shard."""
+        if self.size > 1:
+            raise not_alone()
+
+        async def work() -> Result:
+            run = WriteRun(
+                self.router, self.passthrough, self.db, self.name, self.options,
+                self.statement_ids,
+            )
+            result = await run.all([replace(write, leaves=False)])
+            for _index, error in result.errors:
+                raise error
+            return result
+
+        self.result, reply = await as_transaction(self.router, self.passthrough, work)
+        self.result.concern_error = reply.get("writeConcernError")
+
+    async def _multi(self, found: ChunkMap, write: Write, shards: list[str]) -> None:
+        """Update or delete all that match: each range of keys once, wherever it is.
+
+        Raises what a shard says that was stale; `write` knows then what is left.
+        """
+        if write.document.get("upsert"):
+            raise must_contain_key()
+        parts: dict[str, list[Piece] | None] = dict.fromkeys(shards)
+        if write.left is not None:
+            parts = {
+                shard: pieces for shard in found.owners
+                if (pieces := found.common(shard, write.left))
+            }
+        answers = await asyncio.gather(
+            *(self._multi_part(found, shard, write, part) for shard, part in parts.items())
+        )
+        stale = {
+            shard: error for shard, error in zip(parts, answers, strict=True) if error is not None
+        }
+        if not stale:
+            return
+        if write.left is not None or len(stale) < len(parts):
+            write.left = [
+                piece for shard in stale for piece in parts[shard] or found.pieces_of(shard)
+            ]
+            write.of = found.row
+        raise next(iter(stale.values()))
+
+    async def _multi_part(
+        self, found: ChunkMap, shard: str, write: Write, part: list[Piece] | None
+    ) -> MongoError | None:
+        """Run one shard's part; return what was stale, in which case nothing was done."""
+        ranges = None if part is None else [*_bounds(part), *write.former]
+        command = self._command(write.kind, [write])
+        body = bson_codec.decode(await self.passthrough.send(
+            await self.router.routing.shard(shard), self.db, command,
+            found.routed(shard, ranges),
+            [(ARRAYS[write.kind], [bson_codec.encode(write.document)])],
+        ))
+        problem = body if body.get("ok") != 1.0 else next(iter(body.get("writeErrors", ())), None)
+        if problem is not None:
+            error = error_of({**problem, "ok": 0.0})
+            error.extra.pop("index", None)
+            if self.router.routing.learn(error, self.ns):
+                return error
+            if body.get("ok") == 1.0:
+                self._count([write], body, {})
+            raise error
+        self._count([write], body, {})
+        if "writeConcernError" in body:
+            self.result.concern_error = body["writeConcernError"]
+        return None
+
+    async def _one_of(self, found: ChunkMap, write: Write, shards: list[str]) -> None:
+        """Update or delete one document of several shards, or insert one."""
+        document = write.document
+        for _ in range(ATTEMPTS_MAX):
+            look = Look(
+                self.router, self.passthrough, self.db, self.name, found,
+                {
+                    "filter": document.get("q", {}), "sort": document.get("sort"),
+                    "collation": document.get("collation"), "hint": document.get("hint"),
+                    "let": self.options.get("let"),
+                },
+                self._statement_id(write),
+            )
+            chosen = await look.one(shards)
+            about: Document | None = None
+            if chosen is not None:
+                shard, about = chosen
+                routed = look.routed(shard)
+            elif document.get("upsert"):
+                shard, routed = await look.upsert(
+                    filled_update(document, self.options, self.router.clock)
+                )
+            else:
+                return
+            statement = document if about is None else {
+                **document, "q": {"$and": [about, document.get("q", {})]},
+            }
+            if await self._did(found, shard, Write(write.index, write.kind, statement), routed):
+                return
+            # The document has changed meanwhile: look again.
+        raise MongoError(Code.WRITE_CONFLICT, "the document to be written changes all the time")
+
+    async def _did(
+        self, found: ChunkMap, shard: str, write: Write, routed: Routed
+    ) -> bool:
+        """Send a statement about one document; False when it had no effect."""
+        result = self.result
+        before = result.matched + result.deleted + len(result.upserted)
+        _stale, error = await self._batch(found, shard, [write], routed)
+        if error is not None:
+            raise error
+        if result.errors and is_overtaken(result.errors[-1][1]):
+            result.errors.pop()
+            return False
+        if result.errors and result.errors[-1][0] == write.index:
+            return True
+        return result.matched + result.deleted + len(result.upserted) > before
+
+
+def _bounds(pieces: list[Piece]) -> list[Document]:
+    return [{"min": low, "max": high} for _, _, low, high in pieces]

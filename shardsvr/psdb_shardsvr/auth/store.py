@@ -1,0 +1,113 @@
+"""Users and roles in a member's own `admin` database."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+
+from psdb_base import order
+from psdb_base.values import Document
+from psdb_server.auth.accounts import Account, Name, granted, names_in
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+    from psdb_store.records.collection import Collection
+    from psdb_store.records.record import Record
+    from psdb_store.write_unit import WriteUnit
+
+USERS: Final = "system.users"
+ROLES: Final = "system.roles"
+_SCHEMA: Final[Document] = {"_id": "authSchema", "currentVersion": 5}
+"""Without it `mongorestore` takes no users of a dump."""
+_MANY: Final = 1_000_000
+
+
+class AccountStore:
+    """Reads and writes the two collections; `psdb_server.auth.accounts.Accounts` for a member.
+
+    An account stays good while the records that it was made of are the same.
+    """
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+
+    # -- reading ---------------------------------------------------------------------------------
+
+    def _record(self, kind: str, name: Name) -> Record | None:
+        collection = self._member.engine.collection("admin", kind)
+        return None if collection is None else collection.by_id(order.key(name.identifier))
+
+    def get(self, kind: str, name: Name) -> Document | None:
+        """Return the document of a user or role."""
+        record = self._record(kind, name)
+        return None if record is None else dict(record.document())
+
+    def role(self, name: Name) -> Document | None:
+        """Return the document of a role that somebody made."""
+        return self.get(ROLES, name)
+
+    def all(self, kind: str, db: str | None = None) -> list[Document]:
+        """Return all users or roles, of one database where it is given, in order."""
+        collection = self._member.engine.collection("admin", kind)
+        if collection is None:
+            return []
+        found = [dict(record.document()) for record in collection.scan(None, _MANY)]
+        mine = [document for document in found if db is None or document["db"] == db]
+        return sorted(mine, key=lambda document: str(document["_id"]))
+
+    async def document(self, name: Name) -> Document | None:
+        """Return a user's document with the credentials."""
+        return self.get(USERS, name)
+
+    async def account(self, name: Name) -> Account | None:
+        """Return what a user may do now, None where there is no such user any more."""
+        record = self._record(USERS, name)
+        if record is None:
+            return None
+        basis: list[tuple[str, Name, Record | None]] = [(USERS, name, record)]
+
+        def lookup(role: Name) -> Document | None:
+            found = self._record(ROLES, role)
+            basis.append((ROLES, role, found))
+            return None if found is None else found.document()
+
+        roles = names_in(record.document())
+        return Account(name, roles, granted(roles, lookup), basis)
+
+    def is_current(self, account: Account) -> bool:
+        """Tell whether nothing has changed that an account rests on."""
+        basis: list[tuple[str, Name, Record | None]] = account.basis
+        return all(self._record(kind, name) is record for kind, name, record in basis)
+
+    def changed(self) -> None:
+        """Do nothing: what is known is compared with the records at each use."""
+
+    async def is_empty(self) -> bool:
+        """Tell whether there is no user at all."""
+        collection = self._member.engine.collection("admin", USERS)
+        return collection is None or not collection.count
+
+    # -- writing ---------------------------------------------------------------------------------
+
+    async def ready(self, kind: str) -> Collection:
+        """Return a collection that may be written to at once, making it where it is not there."""
+        versions = await self._collection("system.version")
+        if versions.by_id(order.key(_SCHEMA["_id"])) is None:
+            with self.unit() as unit:
+                unit.put(versions, _SCHEMA)
+        return await self._collection(kind)
+
+    async def _collection(self, kind: str) -> Collection:
+        from psdb_shardsvr.catalog.collections import collection_for_write, create_quietly
+
+        if self._member.engine.collection("admin", kind) is None:
+            await create_quietly(self._member, "admin", kind, {})  # no client may make it
+        return await collection_for_write(self._member, "admin", kind)
+
+    @contextmanager
+    def unit(self) -> Iterator[WriteUnit]:
+        """Write within: all of it or nothing; no `await` may come before its end."""
+        with self._member.engine.unit() as unit:
+            yield unit
+            unit.commit()

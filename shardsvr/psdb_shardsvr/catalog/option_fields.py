@@ -1,0 +1,129 @@
+"""The fields of `create` and `collMod`, and of the documents in them."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import type_name
+from psdb_server.arguments.fields import CHECKS, Field, is_number
+from psdb_server.arguments.kinds import choice, struct, within
+
+CAPPED_BYTES_MAX: Final = 2**50
+SPAN_SECONDS_MAX: Final = 31_536_000
+_INT_MAX: Final = 2**31 - 1
+
+GRANULARITIES: Final = {"hours": 2_592_000, "minutes": 86_400, "seconds": 3_600}
+"""By name: how many seconds MongoDB's buckets span."""
+_BUCKETING: Final = (
+    Field("granularity", choice(*GRANULARITIES)),
+    Field("bucketMaxSpanSeconds", within(1, SPAN_SECONDS_MAX)),
+    Field("bucketRoundingSeconds", within(1, SPAN_SECONDS_MAX)),
+)
+TIME_SERIES: Final = struct(
+    Field("timeField", "string", required=True), Field("metaField", "string"), *_BUCKETING
+)
+_TIME_SERIES_CHANGE: Final = struct(*_BUCKETING)
+_IMAGES: Final = struct(Field("enabled", "bool", required=True))
+_CLUSTERED: Final = struct(
+    Field("v", "int"),
+    Field("key", "object", required=True),
+    Field("name", "string"),
+    Field("unique", "safe bool", required=True),
+)
+
+
+def _clustered_index(value: Any, path: str) -> bool | Document:
+    """Take a specification, or yes or no, which MongoDB's own collections have."""
+    if type(value) is dict:
+        found: Document = _CLUSTERED(value, path)
+        return found
+    if type(value) is bool or is_number(value):
+        return bool(CHECKS["safe bool"](value, path))
+    raise MongoError(
+        Code.TYPE_MISMATCH,
+        f"BSON field '{path}' is the wrong type '{type_name(value)}', expected types '[object, "
+        "bool, long, int, decimal, double]'",
+    )
+
+
+def _engines(value: Any, path: str) -> Document:
+    """Take the settings of storage engines, a document for each."""
+    settings: Document = CHECKS["object"](value, path)
+    for name, item in settings.items():
+        if type(item) is not dict:
+            raise MongoError(
+                Code.BAD_VALUE, f"'storageEngine.{name}' has to be an embedded document."
+            )
+    return settings
+
+
+def _capped_count(value: Any, path: str) -> int:
+    count: int = CHECKS["int"](value, path)
+    if count > _INT_MAX:
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"BSON field '{path.rpartition('.')[2]}' value must be < {_INT_MAX + 1}, actual value "
+            f"'{count}'",
+        )
+    return count
+
+
+def _seconds_or_off(value: Any, path: str) -> int | str:
+    if type(value) is str:
+        return value
+    if is_number(value):
+        seconds: int = CHECKS["int"](value, path)
+        return seconds
+    raise MongoError(
+        Code.TYPE_MISMATCH,
+        f"BSON field '{path}' is the wrong type '{type_name(value)}', expected types '[string, "
+        "int, decimal, double, long]'",
+    )
+
+
+_VALIDATION: Final = (
+    Field("validator", "object"),
+    Field("validationLevel", choice("moderate", "off", "strict")),
+    Field("validationAction", choice("error", "errorAndLog", "warn")),
+)
+CREATE: Final = (
+    Field("capped", "safe bool"),
+    Field("autoIndexId", "safe bool"),
+    Field("idIndex", "object"),
+    Field("size", within(1, CAPPED_BYTES_MAX)),
+    Field("max", _capped_count),
+    Field("storageEngine", _engines),
+    *_VALIDATION,
+    Field("indexOptionDefaults", struct(Field("storageEngine", _engines))),
+    Field("viewOn", "string"),
+    Field("pipeline", "objects"),
+    Field("collation", "object"),
+    Field("changeStreamPreAndPostImages", _IMAGES),
+    Field("timeseries", TIME_SERIES),
+    Field("clusteredIndex", _clustered_index, takes_null=True),
+    Field("expireAfterSeconds", "int"),
+    Field("encryptedFields", "object"),
+    Field("temp", "safe bool"),
+    Field("flags", "int"),
+)
+COLL_MOD: Final = (
+    Field("index", struct(
+        Field("name", "string"), Field("keyPattern", "object"),
+        Field("expireAfterSeconds", "int"), Field("hidden", "safe bool"),
+        Field("prepareUnique", "safe bool"), Field("unique", "safe bool"),
+        Field("forceNonUnique", "safe bool"),
+    )),
+    Field("dryRun", "safe bool"),
+    *_VALIDATION,
+    Field("viewOn", "string"),
+    Field("pipeline", "objects"),
+    Field("cappedSize", within(1, CAPPED_BYTES_MAX)),
+    Field("cappedMax", _capped_count),
+    Field("changeStreamPreAndPostImages", _IMAGES),
+    Field("expireAfterSeconds", _seconds_or_off, takes_null=True),
+    Field("timeseries", _TIME_SERIES_CHANGE),
+    Field("timeseriesBucketsMayHaveMixedSchemaData", "safe bool"),
+    Field("collectionUUID", "uuid"),
+)

@@ -1,0 +1,241 @@
+"""Time-series collections: what they take, and what may be done to them.
+
+A measurement is a record of its own; there are no buckets inside (decision 0014). What clients
+see is MongoDB's view of measurements: the time is always a date, an `_id` need not be unique,
+updates touch the metadata only (manual: "Time Series Collection Limitations").
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import text_of
+from psdb_query.updates import Update
+from psdb_server.arguments.namespaces import BUCKETS
+from psdb_shardsvr.catalog.option_fields import GRANULARITIES
+from psdb_store.records.collection import Collection
+
+
+def time_series_options(spec: Document) -> Document:
+    """Return a `timeseries` option, whose fields were checked, with its defaults.
+
+    Raises MongoError 72, 67 and 2 for what does not go together, and names that may not be.
+    """
+    options: Document = {"timeField": spec["timeField"]}
+    if "metaField" in spec:
+        options["metaField"] = spec["metaField"]
+    _check_names(options)
+    return options | _bucketing(spec)
+
+
+def _check_names(options: Document) -> None:
+    time_field, meta_field = options["timeField"], options.get("metaField")
+    for name, value in options.items():
+        if "\0" in value:
+            raise MongoError(
+                Code.BAD_VALUE, "The 'timeField' or the 'metaField' cannot contain embedded null "
+                "bytes",
+            )
+        if "." in value:
+            raise _refused(f"'{name}' must be a top-level field and not contain a '.'")
+    if meta_field in ("_id", time_field):
+        raise _refused("The 'metaField' cannot be \"_id\" or the same as the 'timeField'")
+    if meta_field is not None and (not time_field or time_field.startswith("$")):
+        raise MongoError(
+            Code.CANNOT_CREATE_INDEX, f"Index keys cannot contain the field '{time_field}'"
+        )
+
+
+def _bucketing(spec: Document) -> Document:
+    """Return granularity and span; both are kept for clients, as there are no buckets."""
+    granularity = spec.get("granularity")
+    spans = [spec.get("bucketMaxSpanSeconds"), spec.get("bucketRoundingSeconds")]
+    if spans == [None, None]:
+        name = granularity or "seconds"
+        return {"granularity": name, "bucketMaxSpanSeconds": GRANULARITIES[name]}
+    if granularity is not None and spans[1] is None and spans[0] == GRANULARITIES[granularity]:
+        return {"granularity": granularity, "bucketMaxSpanSeconds": spans[0]}
+    if granularity is not None:
+        raise _refused(
+            "Timeseries 'bucketMaxSpanSeconds' and 'bucketRoundingSeconds' cannot be set with "
+            "'granularity'"
+        )
+    if spans[0] != spans[1]:
+        raise _refused(
+            "Time-series 'bucketRoundingSeconds' must be equal to 'bucketMaxSpanSeconds'"
+        )
+    return {"bucketMaxSpanSeconds": spans[0], "bucketRoundingSeconds": spans[0]}
+
+
+def coarser(was: Document, change: Document) -> Document:
+    """Return the `timeseries` option after a `collMod`, which may only make it coarser."""
+    if not change:
+        return was
+    changed = _bucketing(change)
+    if changed["bucketMaxSpanSeconds"] < was["bucketMaxSpanSeconds"]:
+        raise _refused(
+            "Invalid transition for timeseries.granularity. Can only transition from 'seconds' to "
+            "'minutes' or 'minutes' to 'hours', and to no shorter span."
+        )
+    return {name: was[name] for name in ("timeField", "metaField") if name in was} | changed
+
+
+def check_measurement(collection: Collection, document: Document) -> None:
+    """Raise 2 for a document without a date in the time field."""
+    name = collection.options["timeseries"]["timeField"]
+    if type(document.get(name)) is not DatetimeMS:
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"'{name}' must be present and contain a valid BSON UTC datetime value",
+        )
+
+
+def check_update(
+    collection: Collection, spec: Document, update: Update, *, multi: bool, upsert: bool
+) -> None:
+    """Raise for an update that goes beyond the metadata.
+
+    Args:
+        collection: A time-series collection.
+        spec: The filter.
+        update: The compiled update.
+        multi: It is of all that match.
+        upsert: It may insert.
+
+    """
+    if not multi:
+        raise _refused("Cannot perform a non-multi update on a time-series collection")
+    if upsert:
+        raise _refused("Cannot perform an upsert on a time-series collection")
+    if update.kind != "operators":
+        raise _refused(
+            "Cannot perform an update on a time-series collection with a pipeline or replacement"
+        )
+    meta = collection.options["timeseries"].get("metaField")
+    if meta is None:
+        raise _refused(
+            "Cannot perform an update on a time-series collection that does not have a metaField"
+        )
+    for path in _paths_of(spec):
+        if path.partition(".")[0] != meta:
+            raise _refused(
+                "Cannot perform an update on a time-series collection when querying on a field "
+                f"that is not the metaField '{meta}': {path}"
+            )
+    for name in sorted(update.names or ()):
+        if name != meta:
+            raise _refused(
+                "Cannot perform an update on a time-series collection which updates a field "
+                f"that is not the metaField '{meta}': {name}"
+            )
+
+
+def _paths_of(spec: Any) -> list[str]:
+    """Return the paths that a filter names."""
+    found: list[str] = []
+    for name, value in spec.items():
+        if name in ("$and", "$nor", "$or"):
+            for branch in value if type(value) is list else ():
+                found += _paths_of(branch)
+        elif name == "$jsonSchema" and type(value) is dict:
+            found += [*value.get("required", ()), *value.get("properties", ())]
+        elif name != "$comment":
+            found.append(name)
+    return found
+
+
+def _refused(message: str) -> MongoError:
+    return MongoError(Code.INVALID_OPTIONS, message)
+
+
+def check_index(collection: Collection, spec: Document) -> None:
+    """Raise for an index that a time-series collection may not have."""
+    if spec.get("unique"):
+        raise _refused("Unique indexes are not supported on time-series collections")
+    time_field = collection.options["timeseries"]["timeField"]
+    meta_field = collection.options["timeseries"].get("metaField")
+    for name, kind in spec["key"].items():
+        if kind == "text":
+            raise _refused("Text indexes are not supported on time-series collections")
+        if name.partition(".")[0] != meta_field:
+            _check_measured(spec, name, kind, time_field)
+    if "expireAfterSeconds" in spec:
+        if list(spec["key"]) != [time_field]:
+            raise _refused("TTL indexes on time-series collections have to be on the time field")
+        expression = spec.get("partialFilterExpression", {})
+        if not expression or any(p.partition(".")[0] != meta_field for p in _paths_of(expression)):
+            raise _refused(
+                "TTL indexes on time-series collections require a partialFilterExpression on the "
+                "metaField"
+            )
+
+
+def _check_measured(spec: Document, name: str, kind: Any, time_field: str) -> None:
+    """Raise for a field of an index that is not of the metadata."""
+    if name.endswith("$**"):
+        raise MongoError(7246201, "Index Key can contain only one wildcard index field")
+    if type(kind) is str and (name == time_field or kind != "2dsphere"):
+        which, also = ("the time field", "") if name == time_field else (
+            "measurement fields", ", or '2dsphere'"
+        )
+        raise MongoError(
+            Code.CANNOT_CREATE_INDEX,
+            f"Invalid index spec for time-series collection: {text_of(spec['key'])}. Indexes on "
+            f"{which} must be ascending or descending (numbers only){also}: {name}: "
+            f"{text_of(kind)}",
+        )
+    if spec.get("sparse") and name != time_field:
+        raise _refused("Sparse indexes are not supported on time-series measurements")
+
+
+def first_index(options: Document) -> Document | None:
+    """Return the index that a new collection with a metaField gets by itself."""
+    meta = options["timeseries"].get("metaField")
+    if not meta or meta.startswith("$"):  # no index has such a field
+        return None
+    time_field = options["timeseries"]["timeField"]
+    return {
+        "v": 2, "key": {meta: 1, time_field: 1}, "name": f"{meta}_1_{time_field}_1",
+    }
+
+
+def describe(collection: Collection) -> Document:
+    """Return the row that `listCollections` shows of the collection of buckets."""
+    return {
+        "name": f"{BUCKETS}{collection.name}",
+        "type": "collection",
+        "options": {"clusteredIndex": True, **collection.options},
+        "info": {"readOnly": False, "uuid": collection.uuid},
+    }
+
+
+def expiry(value: int | str, now_ms: int) -> Int64 | None:
+    """Return `expireAfterSeconds` of a collection in seconds, None for "off"."""
+    if value == "off":
+        return None
+    if isinstance(value, str):
+        raise _refused(
+            f"Invalid string value for the 'clusteredIndex::expireAfterSeconds' option. Got: "
+            f"'{value}'. Accepted value is 'off'"
+        )
+    check_seconds(value, now_ms // 1000)
+    return Int64(value)
+
+
+EXPIRY_SECONDS_MAX: Final = 2**31 - 1
+
+
+def check_seconds(seconds: float, most: int = EXPIRY_SECONDS_MAX) -> None:
+    """Refuse an `expireAfterSeconds` out of range; that of a collection ends with 1970."""
+    if seconds < 0:
+        raise _refused("TTL index 'expireAfterSeconds' option cannot be less than 0")
+    if seconds > most:
+        raise _refused(
+            "TTL index 'expireAfterSeconds' option must be within an acceptable range, try a "
+            f"different number than {seconds}"
+        )

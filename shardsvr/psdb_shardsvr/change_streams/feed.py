@@ -1,0 +1,239 @@
+"""The log as all change streams of a member read it: once.
+
+An entry is taken apart by the first stream that reads it, and kept for the others. While streams
+wait for events, one task follows the commits and wakes those that an entry concerns. When none
+waits there is no task, and a write costs nothing more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextvars import Context
+from typing import TYPE_CHECKING, Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.resume_tokens import history_lost
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.change_streams.events import Change, changes_of
+from psdb_store.log.entry import LogEntry
+from psdb_store.transactions.prepared import KINDS
+from psdb_world.hybrid_clock import number_of
+
+if TYPE_CHECKING:
+    from psdb_store.engine import Engine
+
+READ_ENTRIES: Final = 256
+_KEPT_ENTRIES: Final = 4096
+_KEPT_BYTES: Final = 16 * 1024 * 1024
+_MARKS: Final = "$marks"
+"""Stands among the scopes for streams that want to know of the time."""
+
+
+class Read:
+    """An entry of the log, taken apart.
+
+    Attributes:
+        index, time: Its place, and its cluster time as a number.
+        changes: What it is to change streams.
+        is_mark: It only moves the time on, or lets it move on.
+        transaction: Names the one that it prepares or decides, None for any other entry.
+        prepares: The scopes of streams that a transaction may concern which it prepares.
+
+    """
+
+    __slots__ = ("changes", "index", "is_mark", "prepares", "size", "time", "transaction")
+
+    def __init__(self, entry: LogEntry) -> None:
+        self.index = entry.index
+        self.time = number_of(entry.time)
+        self.size = len(entry.line)
+        self.is_mark = entry.kind in ("abort", "commit", "noop")
+        self.transaction: Any = None
+        self.prepares: frozenset[str] = frozenset()
+        if entry.kind in KINDS:
+            self.transaction = entry.lsid, entry.txn_number
+        if entry.kind == "prepare":
+            names = {effect.ns for effect in entry.effects}
+            self.prepares = frozenset(names | {ns.partition(".")[0] for ns in names} | {""})
+        if entry.format == 1 and entry.kind != "noop" and entry.kind != "config":
+            raise history_lost()
+        self.changes: list[Change] = changes_of(entry)
+
+
+class Feed:
+    """What the change streams of one member share.
+
+    Attributes:
+        seen: While streams wait: the index up to which all whom it concerns were woken.
+        seen_time: Cluster time of that entry.
+
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._kept: dict[int, Read] = {}
+        self._kept_bytes = 0
+        self._waiting: dict[str, dict[int, Callable[[], None]]] = {}
+        self._next_number = 0
+        self._task: asyncio.Task[None] | None = None
+        self.seen = 0
+        self.seen_time = 0
+
+    # -- reading -----------------------------------------------------------------------------------
+
+    async def read(self, after: int) -> list[Read]:
+        """Return committed entries above an index, oldest first; none when there are none yet.
+
+        Raises:
+            MongoError: 286 when they are no longer in the log.
+
+        """
+        found: list[Read] = []
+        while len(found) < READ_ENTRIES:
+            known = self._kept.get(after + len(found) + 1)
+            if known is None:
+                break
+            found.append(known)
+        if found or after >= self._engine.commit_index:
+            return found
+        try:
+            entries = await self._engine.log_reader.read(after, READ_ENTRIES)
+        except MongoError as error:
+            if error.code != Code.CAPPED_POSITION_LOST:
+                raise
+            raise history_lost() from None
+        return [self._keep(entry) for entry in entries]
+
+    def _keep(self, entry: LogEntry) -> Read:
+        known = self._kept.get(entry.index)
+        if known is None:
+            self._kept[entry.index] = known = Read(entry)
+            self._kept_bytes += known.size
+            while len(self._kept) > _KEPT_ENTRIES or self._kept_bytes > _KEPT_BYTES:
+                oldest = self._kept.pop(next(iter(self._kept)))
+                self._kept_bytes -= oldest.size
+        return known
+
+    async def index_before(self, time: int) -> int:
+        """Return the index behind which all entries of a time and later stand.
+
+        Raises:
+            MongoError: 286 when there may have been some that are no longer in the log.
+
+        """
+        engine = self._engine
+        oldest = engine.journal.first_index
+        if 1 < oldest <= engine.commit_index:
+            (first,) = await engine.log_reader.read(oldest - 1, 1)
+            if number_of(first.time) > time:
+                raise history_lost()
+        index = await engine.log_reader.index_before(time)
+        # What was prepared before it, and decided after it, may count at that time.
+        if index < engine.commit_index:
+            (following,) = await engine.log_reader.read(index, 1)
+            undecided = following.undecided
+        else:
+            undecided = engine.state.prepared.oldest_undecided()
+        if undecided:
+            return min(index, await engine.log_reader.index_before(undecided))
+        return index
+
+    # -- waiting -----------------------------------------------------------------------------------
+
+    async def wait(
+        self, op: Operation, scope: str, after: int, seconds: float, *, marks: bool = False
+    ) -> bool:
+        """Return True when there may be something new for a stream, False after a time.
+
+        Args:
+            op: Who waits; it comes back at once when it is killed.
+            scope: What the stream is about.
+            after: The index up to which it has read.
+            seconds: How long to wait.
+            marks: Also come back for entries that only move the time on.
+
+        """
+        self._follow()
+        if after < self.seen:
+            return True
+        loop = asyncio.get_running_loop()
+        woken: asyncio.Future[bool] = loop.create_future()
+
+        heard = False
+
+        def wake() -> None:
+            nonlocal heard
+            heard = True  # also when the time was over just now, and who waits has not gone on yet
+            if not woken.done():
+                woken.set_result(True)
+
+        self._next_number += 1
+        number = self._next_number
+        scopes = (scope, _MARKS) if marks else (scope,)
+        for one in scopes:
+            self._waiting.setdefault(one, {})[number] = wake
+        timer = loop.call_later(seconds, _time_out, woken)
+        op.on_kill = wake
+        try:
+            return await woken or heard
+        finally:
+            op.on_kill = None
+            timer.cancel()
+            for one in scopes:
+                del self._waiting[one][number]
+                if not self._waiting[one]:
+                    del self._waiting[one]
+
+    def _follow(self) -> None:
+        """See that somebody follows the commits."""
+        if self._task is None or self._task.done():
+            versions = self._engine.versions
+            self.seen, self.seen_time = versions.commit_index, versions.committed_at
+            # A context of its own: that of who waits would keep its operation for as long.
+            self._task = asyncio.get_running_loop().create_task(self._run(), context=Context())
+
+    async def _run(self) -> None:
+        engine = self._engine
+        while True:
+            try:
+                await engine.committed(self.seen + 1)
+            except MongoError:
+                if engine.writer.failure is not None:
+                    return  # nothing more will be committed; who waits has a time limit
+                continue  # office was lost, which is nothing to a reader
+            if not self._waiting:
+                return
+            try:
+                entries = await self.read(self.seen)
+            except MongoError:  # whoever reads on is told the same
+                self._wake_all()
+                return
+            for entry in entries:
+                self.seen, self.seen_time = entry.index, entry.time
+                self._wake(entry)
+
+    def _wake(self, entry: Read) -> None:
+        scopes = {scope: None for change in entry.changes for scope in change.scopes}
+        scopes |= dict.fromkeys(sorted(entry.prepares))
+        if entry.is_mark:
+            scopes[_MARKS] = None
+        for scope in scopes:
+            for wake in self._waiting.get(scope, {}).values():
+                wake()
+
+    def _wake_all(self) -> None:
+        for waiting in self._waiting.values():
+            for wake in waiting.values():
+                wake()
+
+    def close(self) -> None:
+        """End following."""
+        if self._task is not None:
+            self._task.cancel()
+        self._wake_all()
+
+
+def _time_out(woken: asyncio.Future[bool]) -> None:
+    if not woken.done():
+        woken.set_result(False)

@@ -1,0 +1,90 @@
+"""Opening a change stream, and what its replies say besides the events."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, cast
+
+from psdb_base.errors import Code, MongoError
+from psdb_query.event_pipeline import EventPipeline
+from psdb_query.stages.change_stream import refuse_level
+from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_server.dispatch.replies import cursor_elements
+from psdb_server.sessions.cursors import Cursor
+from psdb_shardsvr.catalog.collections import not_on_view
+from psdb_shardsvr.change_streams.stream import ChangeStreamSource, begin, resume_position
+from psdb_shardsvr.pipelines.ports import Ports
+
+if TYPE_CHECKING:
+    from psdb_server.node import Node
+    from psdb_shardsvr.member import Member
+
+_IN_EXECUTOR: Final = (int(Code.CHANGE_STREAM_FATAL_ERROR), int(Code.NO_MATCHING_DOCUMENT))
+"""Errors that an event makes, whose messages say where it was met."""
+
+
+async def open_stream(request: Request, name: str | None, size: int) -> RawReply:
+    """Open a change stream and return its first events.
+
+    Args:
+        request: The aggregate.
+        name: The collection, None for a stream of a database or the cluster.
+        size: How many events are wanted now.
+
+    """
+    member = cast("Member", request.node)
+    op, args = request.op, request.args
+    refuse_level(request.generic.read_concern.get("level"))
+    _check_place(member, request, name)
+    context = member.context(
+        args.get("collation"), args.get("let"), api_strict=request.generic.api_strict, scripts=True
+    )
+    pipeline = EventPipeline(args["pipeline"], context, request.db, name)
+    ports = Ports(member, op, request.db, name, None, validates=True)
+    try:
+        is_part = bool(args.get("fromRouter"))
+        start = await begin(member, op, pipeline.wanted, is_part=is_part)
+        source = ChangeStreamSource(
+            member, pipeline, ports, member.env(args.get("let")), start,
+            is_part=is_part,
+        )
+        cursor = Cursor(0, op.ns, source, request.generic.lsid)
+        batch = await cursor.batch(op, size) if size else []
+    except MongoError as error:
+        raise stream_error(error, "PlanExecutor error during aggregation") from error
+    op.returned = len(batch)
+    opened = member.cursors.register(op.ns, source, request.generic.lsid)
+    opened.pending, opened.returned = cursor.pending, cursor.returned
+    opened.tailable = opened.await_data = opened.outlives = True
+    opened.command, opened.committed = request.body, True
+    return await stream_reply(member, opened, batch, b"firstBatch")
+
+
+def _check_place(member: Member, request: Request, name: str | None) -> None:
+    """Refuse a stream where there is none: of a view, and of a server on its own."""
+    routed = request.message.routed or request.generic.routed or request.args.get("fromRouter")
+    if member.replica_set is None and member.config_host is None and not routed:
+        raise MongoError(40573, "The $changeStream stage is only supported on replica sets")
+    collection = None if name is None else member.engine.collection(request.db, name)
+    if collection is not None and collection.is_view:
+        raise not_on_view(collection)
+
+
+async def stream_reply(
+    node: Node, cursor: Cursor, batch: list[bytes], batch_name: bytes
+) -> RawReply:
+    """Answer with events of a stream, and close it after its last."""
+    source = cursor.source
+    token = resume_position(source, cursor.pending, batch)
+    cursor_id = cursor.id
+    if cursor.exhausted:
+        cursor_id = 0
+        await node.cursors.end(cursor)
+    return RawReply(cursor_elements(
+        cursor_id, cursor.ns, batch, batch_name, resume_token=token, invalidated=not cursor_id
+    ))
+
+
+def stream_error(error: MongoError, where: str) -> MongoError:
+    """Return the error of a stream with the label that tells whether it may go on."""
+    return with_stream_label(error.with_context(where) if error.code in _IN_EXECUTOR else error)

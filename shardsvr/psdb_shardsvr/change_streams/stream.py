@@ -1,0 +1,283 @@
+"""The cursor of a change stream on one member."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from psdb_base import bson_codec, order, resume_tokens
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.values import Document
+from psdb_query.context import Env
+from psdb_query.event_pipeline import EventPipeline, check_size, with_document
+from psdb_query.stages.change_stream import ChangeStream
+from psdb_query.stages.model import Run
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS
+from psdb_shardsvr.change_streams import images
+from psdb_shardsvr.change_streams.events import Change
+from psdb_shardsvr.change_streams.feed import Feed, Read
+from psdb_shardsvr.pipelines.ports import Ports
+from psdb_store.records.states import Committed
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+
+_PART_BYTES_MAX: Final = 47_000_000
+"""Of an event on its way to a router, whose stages may make it smaller: what a message holds."""
+_SCANNED_MAX: Final = 4096
+"""Entries that one fetch looks at without finding any event, so that time limits are kept."""
+
+
+class Start(NamedTuple):
+    """Where a stream begins: behind an entry, with the changes whose tokens are above a bound.
+
+    Of these it gives the events whose tokens are above the floor.
+    """
+
+    behind: int
+    bound: str
+    floor: str
+
+
+class ChangeStreamSource:
+    """Gives events as they are committed.
+
+    Attributes:
+        exhausted: The stream has ended, and all was given.
+        invalidated: It has ended by what happened to what it is about.
+
+    """
+
+    def __init__(
+        self, member: Member, pipeline: EventPipeline, ports: Ports, env: Env, start: Start, *,
+        is_part: bool,
+    ) -> None:
+        """Begin. A router merges it with those of other shards where it `is_part` of a stream."""
+        self._member = member
+        self._feed = feed_of(member)
+        self._pipeline = pipeline
+        self._wanted = pipeline.wanted
+        self._ports = ports
+        self._env = env
+        self._at = start.behind
+        self._bound = start.bound
+        self._last = self._floor = start.floor
+        self._ready: deque[tuple[str, bytes]] = deque()
+        self._given = start.floor
+        self._is_part = is_part
+        self._undecided: dict[Any, int] = {}
+        self._held: list[Change] = []
+        self._moved = False
+        self.invalidated = False
+
+    @property
+    def exhausted(self) -> bool:
+        """Nothing more will come."""
+        return self.invalidated and not self._ready
+
+    @property
+    def resume_token(self) -> str:
+        """From where a stream goes on that has seen what this one has given."""
+        return self._given if self._ready else max(self._last, self._given)
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` events; none when there are none yet."""
+        self._ports.op = op
+        if self._feed is not self._member.change_feed:
+            raise MongoError(
+                Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
+                "this member has taken over another one's data: resume the change stream",
+            )
+        scanned = 0
+        while not self._ready and not self.invalidated and scanned < _SCANNED_MAX:
+            entries = await self._feed.read(self._at)
+            if not entries:
+                break
+            scanned += len(entries)
+            await self._take(entries)
+            await op.checkpoint(len(entries))
+        found: list[bytes] = []
+        ready = self._ready
+        while ready and (not count or len(found) < count):
+            self._given, raw = ready.popleft()
+            found.append(raw)
+            self._moved = False
+        return found
+
+    async def _take(self, entries: list[Read]) -> None:
+        """Make events of entries, up to one that ends the stream."""
+        changes: list[Change] = []
+        for entry in entries:
+            if self._wanted.scope in entry.prepares:
+                self._undecided[entry.transaction] = entry.time
+            elif entry.transaction is not None:
+                self._undecided.pop(entry.transaction, None)
+            for change in entry.changes:
+                if not change.concerns(self._wanted):
+                    continue
+                if change.data > self._bound:
+                    changes.append(change)
+                if change.invalidates(self._wanted):
+                    ending = resume_tokens.invalidate_token(change.data)
+                    if ending > self._bound:
+                        # It has waited for all transactions on what is gone.
+                        changes = sorted(self._held + changes, key=_token_of)
+                        await self._give(changes, change.invalidation())
+                        self._last = ending
+                        self.invalidated = True
+                        return
+        last = entries[-1]
+        changes, undecided = self._settled(changes), min(self._undecided.values(), default=0)
+        await self._give(changes, None)
+        self._at = last.index
+        if undecided:
+            self._last = max(self._last, resume_tokens.high_water_mark(undecided))
+        elif changes and changes[-1].time == last.time:
+            self._last = changes[-1].data
+        else:
+            self._last = resume_tokens.high_water_mark(last.time + 1)
+
+    def _settled(self, changes: list[Change]) -> list[Change]:
+        """Return the changes that nothing can come before any more, in the order of their times.
+
+        A prepared transaction counts at the time of its `prepare` or later, whenever that is told.
+        """
+        changes = sorted(self._held + changes, key=_token_of)
+        self._held = []
+        if self._undecided:
+            first = min(self._undecided.values())
+            self._held = [change for change in changes if change.time >= first]
+            changes = changes[: len(changes) - len(self._held)]
+        return changes
+
+    async def _give(self, changes: list[Change], end: Document | None) -> None:
+        wanted, pipeline = self._wanted, self._pipeline
+        if pipeline.passes and end is None and not wanted.expanded and (
+            wanted.full_document == "default" and wanted.before_change == "off"
+        ):
+            self._ready.extend([(change.data, change.raw) for change in changes])
+            return
+        events = [self._shown(change) for change in changes]
+        if end is not None:
+            events.append(end)
+        for event in await pipeline.run(events, Run(self._ports, self._env)):
+            data = event["_id"]["_data"]
+            if data > self._floor or self._is_part:  # the router splits it, and drops what it gave
+                raw = bson_codec.encode(event)
+                check_size(raw, _PART_BYTES_MAX if self._is_part else DOCUMENT_INTERNAL_BYTES_MAX)
+                self._ready.append((data, raw))
+
+    def _shown(self, change: Change) -> Document:
+        """Return an event with the documents that the stream asks for."""
+        event = change.document(expanded=self._wanted.expanded)
+        if change.kind == "update" and self._wanted.full_document == "updateLookup":
+            event = with_document(event, self._look_up(change))
+        if self._wanted.needs_images and change.key is not None and change.kind != "insert":
+            event = images.added(event, change, self._wanted, self._images_since())
+        return event
+
+    def _images_since(self) -> int:
+        """Return the wall time from which on images are shown."""
+        member = self._member
+        kept = member.settings.get(CHANGE_STREAM_OPTIONS).get("preAndPostImages", {})
+        seconds = kept.get("expireAfterSeconds", "off")
+        return 0 if seconds == "off" else member.world.clock.now_ms() - int(seconds) * 1000
+
+    def _look_up(self, change: Change) -> Document | None:
+        """Return the document that an update was about as it is committed now."""
+        collection = self._member.engine.collection(change.db, change.collection)
+        if collection is None or bytes(collection.uuid) != change.uuid or change.key is None:
+            return None
+        key = order.key(change.key["_id"], collection.collation)
+        record = Committed(collection, self._member.engine.versions).by_id(key)
+        return None if record is None else record.document()
+
+    async def wait(self, op: Operation, milliseconds: int) -> bool:
+        """Return True when there may be more events, False after a time."""
+        if self.invalidated or milliseconds <= 0:
+            return False
+        if self._moved:  # the router wants to know of the time, though there are no events
+            self._moved = False
+            return False
+        feed = self._feed
+        if await feed.wait(
+            op, self._wanted.scope, self._at, milliseconds / 1000,
+            marks=self._is_part or bool(self._undecided),
+        ):
+            op.check()
+            self._moved = self._is_part
+            return True
+        op.check()
+        if feed.seen > self._at:  # nothing up to there has concerned it
+            self._at = feed.seen
+            if not self._undecided:
+                self._last = max(self._last, resume_tokens.high_water_mark(feed.seen_time + 1))
+        return False
+
+    async def close(self) -> None:
+        """Give nothing more."""
+        self.invalidated = True
+        self._ready.clear()
+
+
+def _token_of(change: Change) -> str:
+    return change.data
+
+
+def feed_of(member: Member) -> Feed:
+    """Return the log as the streams of a member that has begun read it."""
+    feed = member.change_feed
+    assert feed is not None, "the member has begun"
+    return feed
+
+
+async def begin(
+    member: Member, op: Operation, wanted: ChangeStream, *, is_part: bool
+) -> Start:
+    """Find where a stream begins.
+
+    One that begins now waits for what is prepared: whoever reads the collection next, and has not
+    found a transaction's changes there, hears of them. A router gives its parts a time for that.
+
+    Raises:
+        MongoError: 286 when the log does not go back that far.
+
+    """
+    versions, feed = member.engine.versions, feed_of(member)
+    after = wanted.after
+    if after is not None:
+        index = await feed.index_before(after.time)
+        if after.fragment is None:
+            return Start(index, after.data, after.data)
+        # The event once more, for the parts of it that were not given.
+        floor = resume_tokens.fragment_token(after.data, after.fragment)
+        return Start(index, after.data[:-2], floor)
+    index, start = versions.commit_index, versions.committed_at + 1
+    if wanted.start is not None:
+        start = wanted.start
+        index = await feed.index_before(start)
+    prepared = member.engine.state.prepared
+    if len(prepared) and (is_part or wanted.start is None):
+        await op.wait(prepared.settled(wanted.scope or None, start))
+    mark = resume_tokens.high_water_mark(start)
+    return Start(index, mark, mark)
+
+
+def resume_position(source: Any, pending: list[bytes], batch: list[bytes]) -> str | None:
+    """Return the `postBatchResumeToken` of a reply, None of a cursor that is no change stream.
+
+    Args:
+        source: The cursor's.
+        pending: Events that the source has given and the reply had no room for.
+        batch: Those in the reply.
+
+    """
+    if not isinstance(source, ChangeStreamSource):
+        return None
+    if pending and batch:
+        token: str = bson_codec.decode(batch[-1])["_id"]["_data"]
+        return token
+    return source.resume_token
+

@@ -1,0 +1,272 @@
+"""`applyOps`: carry out operations as the oplog has them, which is how `mongorestore` replays one.
+
+Each operation becomes the command that does the same, and takes that command's whole way: the
+client needs its privileges, and it is logged, checked and committed as any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import text_of, type_name
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
+
+_FIELDS: Final = frozenset({
+    "_id", "fromMigrate", "hash", "lsid", "needsRetryImage", "ns", "o", "o2", "op",
+    "postImageOpTime", "preImageOpTime", "prevOpTime", "stmtId", "t", "ts", "txnNumber", "ui", "v",
+    "versionContext", "wall",
+})  # fmt: skip
+_KINDS: Final = ("c", "d", "i", "n", "u")
+
+
+async def apply_ops(request: Request) -> Reply:
+    """Apply operations in order, up to the first that fails."""
+    operations = request.target
+    if type(operations) is not list:
+        raise _mistyped("applyOps", "array", operations)
+    _check_all(operations)
+    results: list[bool] = []
+    for operation in operations:
+        if operation["op"] == "n":
+            continue
+        try:
+            _check(operation)
+            await _APPLY[operation["op"]](request, _located(request, operation))
+        except MongoError as error:
+            results.append(False)
+            raise MongoError(
+                error.code, error.message, extra={"applied": len(results), "results": results}
+            ) from error
+        results.append(True)
+    return {"applied": len(results), "results": results}
+
+
+def _mistyped(field: str, wanted: str, value: Any) -> MongoError:
+    return MongoError(
+        Code.TYPE_MISMATCH,
+        f"Wrong type for '{field}'. Expected a {wanted}, got a {type_name(value)}.",
+    )
+
+
+def _check_all(operations: list[Any]) -> None:
+    """Raise for what is no operation at all; then nothing is applied."""
+    for at, operation in enumerate(operations):
+        if type(operation) is not dict:
+            raise _mistyped(str(at), "object", operation)
+        if type(operation.get("op")) is not str:
+            raise MongoError(
+                Code.NO_SUCH_KEY, "Wrong type for ''. Expected a string, got a missing."
+            )
+        if "ns" not in operation:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION, f'op does not contain required "ns" field: {at}'
+            )
+        if operation["op"] == "c":
+            verb = next(iter(operation.get("o") or {}), "")
+            if verb not in _COMMANDS and verb not in _NOT_HERE:
+                raise MongoError(
+                    Code.BAD_VALUE,
+                    f"Enumeration value '{verb}' for field 'commandString' is not a valid value.",
+                )
+
+
+def _check(operation: Document) -> None:
+    for name in operation:
+        if name not in _FIELDS:
+            raise MongoError(40415, f"BSON field 'OplogEntryBase.{name}' is an unknown field.")
+    if operation["op"] not in _KINDS:
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"Enumeration value '{operation['op']}' for field 'OplogEntryBase.op' is not a valid "
+            "value.",
+        )
+    if type(operation.get("o")) is not dict:
+        raise MongoError(40414, "BSON field 'OplogEntryBase.o' is missing but a required field")
+
+
+def _located(request: Request, operation: Document) -> Document:
+    """Return an operation on documents with the namespace that its collection has by now."""
+    uuid = operation.get("ui")
+    if uuid is None or operation["op"] == "c":
+        return operation
+    collection = member_of(request).engine.catalogue.by_uuid.get(bytes(uuid))
+    if collection is None:
+        raise MongoError(
+            Code.UNKNOWN_ERROR, "applyOps had one or more errors applying ops"
+        )
+    return {**operation, "ns": collection.ns}
+
+
+async def _run(request: Request, db: str, command: Document) -> Document:
+    """Run a command for the client; its error, or that of its only statement, is raised."""
+    body = {**command, "$db": db}
+    raw = bson_codec.encode(body)
+    number = request.message.request_id
+    message = Message(build_op_msg(number, 0, raw), number, 0, OP_MSG, 0, raw)
+    answer = await request.node.answer(request.connection, message, body)
+    assert type(answer) is bytes, "it was asked for an answer"
+    reply: Document = bson_codec.decode(answer[BODY_AT:])
+    failure = reply if not reply["ok"] else next(iter(reply.get("writeErrors", ())), None)
+    if failure is not None:
+        raise MongoError(failure["code"], failure["errmsg"])
+    return reply
+
+
+# -- documents -------------------------------------------------------------------------------------
+
+
+async def _insert(request: Request, operation: Document) -> None:
+    document: Any = operation["o"]
+    if "_id" not in document:
+        raise _unnamed("insert", operation)
+    _check_there(request, operation)
+    await _put(request, operation["ns"], {"_id": document["_id"]}, document)
+
+
+async def _update(request: Request, operation: Document) -> None:
+    change: Any = operation["o"]
+    named: Any = operation.get("o2", change)
+    if "_id" not in named:
+        raise _unnamed("update", operation)
+    _check_there(request, operation)
+    query = {"_id": named["_id"]}
+    if "diff" not in change or "$v" not in change:
+        change = {name: value for name, value in change.items() if name != "$v"}
+        await _put(request, operation["ns"], query, change)
+        return
+    db, _, name = operation["ns"].partition(".")
+    while True:  # until nobody else has changed it in between
+        collection = member_of(request).engine.collection(db, name)
+        record = None if collection is None else collection.by_id(collection.id_key(named["_id"]))
+        old = query if record is None else record.document()
+        if record is not None:
+            query = {**query, "$expr": {"$eq": ["$$ROOT", {"$literal": old}]}}
+        new = apply_delta(old, change["diff"])
+        if await _put(request, operation["ns"], query, new, upsert=record is None):
+            return
+        query = {"_id": named["_id"]}
+
+
+async def _delete(request: Request, operation: Document) -> None:
+    named: Any = operation["o"]
+    if "_id" not in named:
+        raise _unnamed("delete", operation)
+    db, _, name = operation["ns"].partition(".")
+    query = {"_id": named["_id"]}
+    await _run(request, db, {"delete": name, "deletes": [{"q": query, "limit": 1}]})
+
+
+async def _put(
+    request: Request, ns: str, query: Document, change: Document, *, upsert: bool = True
+) -> int:
+    db, _, name = ns.partition(".")
+    reply = await _run(request, db, {
+        "update": name, "updates": [{"q": query, "u": change, "upsert": upsert}],
+        "bypassDocumentValidation": True,
+    })
+    return int(reply["n"])
+
+
+def _check_there(request: Request, operation: Document) -> None:
+    db, _, name = operation["ns"].partition(".")
+    if member_of(request).engine.collection(db, name) is None:
+        raise MongoError(
+            Code.NAMESPACE_NOT_FOUND,
+            "cannot apply insert or update operation on a non-existent namespace "
+            f"{operation['ns']}: {text_of(operation)}",
+        )
+
+
+def _unnamed(kind: str, operation: Document) -> MongoError:
+    return MongoError(
+        Code.NO_SUCH_KEY,
+        f"Failed to apply {kind} due to missing _id: {{ oplogEntry: {text_of(operation)} }}",
+    )
+
+
+def apply_delta(old: Any, delta: Document) -> Any:
+    """Return a document, or an array, after a change in the form of the oplog's `diff`."""
+    if delta.get("a"):
+        return _apply_to_array(old if type(old) is list else [], delta)
+    new = dict(old) if type(old) is dict else {}
+    for name in delta.get("d", {}):
+        new.pop(name, None)
+    new |= delta.get("u", {})
+    for name, value in delta.get("i", {}).items():
+        new.pop(name, None)
+        new[name] = value
+    for name, inner in delta.items():
+        if name.startswith("s"):
+            new[name[1:]] = apply_delta(new.get(name[1:]), inner)
+    return new
+
+
+def _apply_to_array(old: list[Any], delta: Document) -> list[Any]:
+    new = old[: delta["l"]] if "l" in delta else list(old)
+    for name, value in delta.items():
+        if name in ("a", "l"):
+            continue
+        position = int(name[1:])
+        new += [None] * (position + 1 - len(new))
+        new[position] = value if name[0] == "u" else apply_delta(new[position], value)
+    return new
+
+
+# -- changes of the catalogue ----------------------------------------------------------------------
+
+
+async def _command(request: Request, operation: Document) -> None:
+    change: Any = operation["o"]
+    verb = next(iter(change))
+    if verb in _NOT_HERE:
+        raise MongoError(
+            Code.COMMAND_NOT_SUPPORTED, f"The {verb} operation is not supported in applyOps mode"
+        )
+    left_out, done_already = _COMMANDS[verb]
+    command = {name: value for name, value in change.items() if name not in left_out}
+    db = operation["ns"].partition(".")[0]
+    if verb == "renameCollection":
+        db, command["dropTarget"] = "admin", bool(change.get("dropTarget"))
+    try:
+        await _run(request, db, command)
+    except MongoError as error:
+        if error.code not in done_already:
+            raise
+
+
+_COMMANDS: Final[dict[str, tuple[tuple[str, ...], tuple[int, ...]]]] = {
+    "applyOps": (("prepare", "partialTxn", "count"), ()),
+    "collMod": ((), ()),
+    "create": (("idIndex", "autoIndexId"), (int(Code.NAMESPACE_EXISTS),)),
+    "drop": ((), (int(Code.NAMESPACE_NOT_FOUND),)),
+    "dropDatabase": ((), ()),
+    "dropIndexes": ((), (int(Code.INDEX_NOT_FOUND), int(Code.NAMESPACE_NOT_FOUND))),
+    "renameCollection": (("stayTemp", "dropTarget"), ()),
+}
+"""What an operation has that its command has not, and errors by which it was done before."""
+_NOT_HERE: Final = (
+    "abortIndexBuild", "abortTransaction", "commitIndexBuild", "commitTransaction",
+    "createIndexes", "startIndexBuild",
+)
+_APPLY: Final[dict[str, Callable[[Request, Document], Any]]] = {
+    "c": _command, "d": _delete, "i": _insert, "u": _update,
+}
+
+COMMANDS = (
+    Command(
+        "applyOps", apply_ops,
+        (
+            Field("allowAtomic", "bool"), Field("alwaysUpsert", "bool"),
+            Field("oplogApplicationMode", "string"), Field("preCondition", "array"),
+        ),
+        strict=False, writes=True, write_concern=True, passes_lock=True,
+        help="Carry out operations of an oplog.",
+    ),
+)

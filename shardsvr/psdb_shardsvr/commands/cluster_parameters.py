@@ -1,0 +1,167 @@
+"""`getClusterParameter` and `setClusterParameter`: a table of parameters and their fields."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from bson.int64 import Int64
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import type_name
+from psdb_server.arguments.fields import Field, FieldSet, is_number
+from psdb_server.arguments.numbers import taken
+from psdb_server.commands.settings_fields import OMIT_IN_FTDC
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.catalog.settings import PARAMETERS
+
+NEVER: Final = Timestamp(0, 0)
+"""The time of a parameter that nobody set."""
+_OWNER: Final = "ClusterServerParameter"
+
+
+class ClusterParameter(NamedTuple):
+    """A row: the value until it is set, and what makes a value of what a command brings."""
+
+    default: Document
+    read: Callable[[Document], Document]
+
+
+def _one_field(
+    name: str, kind: str, default: Any, make: Callable[[Any], Any]
+) -> ClusterParameter:
+    """Return the row of a parameter with one field, which has its default when it is left out."""
+    fields = FieldSet(_OWNER, (Field(name, kind),))
+
+    def read(value: Document) -> Document:
+        given = fields.parse(value)
+        return {name: make(given[name]) if name in given else default}
+
+    return ClusterParameter({name: default}, read)
+
+
+def _positive(value: int) -> Int64:
+    if value <= 0:
+        raise MongoError(
+            Code.BAD_VALUE, "Expected a positive integer for 'expireAfterSeconds' field"
+        )
+    return Int64(value)
+
+
+def _read_images(value: Document) -> Document:
+    """Read `{preAndPostImages: {expireAfterSeconds: seconds or "off"}}`."""
+    images: Any = value.get("preAndPostImages")
+    if set(value) != {"preAndPostImages"} or type(images) is not dict:
+        raise MongoError(
+            Code.BAD_VALUE, "changeStreamOptions takes {preAndPostImages: {expireAfterSeconds}}"
+        )
+    seconds: Any = images.get("expireAfterSeconds")
+    if set(images) != {"expireAfterSeconds"} or not (seconds == "off" or is_number(seconds)):
+        raise MongoError(
+            Code.BAD_VALUE,
+            "Expected a positive integer or 'off' for the 'expireAfterSeconds' parameter",
+        )
+    if seconds == "off":
+        return value
+    whole = taken(seconds, "expireAfterSeconds")
+    if whole <= 0:
+        raise MongoError(
+            Code.BAD_VALUE, "Numeric value of 'expireAfterSeconds' should be positive"
+        )
+    return {"preAndPostImages": {"expireAfterSeconds": Int64(whole)}}
+
+
+CLUSTER_PARAMETERS: Final[dict[str, ClusterParameter]] = {
+    "changeStreamOptions": ClusterParameter(
+        {"preAndPostImages": {"expireAfterSeconds": "off"}}, _read_images
+    ),
+    "changeStreams": _one_field("expireAfterSeconds", "int", Int64(3600), _positive),
+    "defaultMaxTimeMS": _one_field("readOperations", "count", Int64(0), Int64),
+    "pauseMigrationsDuringMultiUpdates": _one_field("enabled", "bool", False, bool),
+}
+"""Sorted by name. The last one changes nothing: a write of many documents holds migrations back in
+any case."""
+
+
+def _parameter(name: str) -> str:
+    if name not in CLUSTER_PARAMETERS:
+        raise MongoError(Code.NO_SUCH_KEY, f"Unknown server parameter: {name}")
+    return name
+
+
+def _asked(target: Any) -> list[str]:
+    """Return the names that a command asks for."""
+    if target == "*":
+        return list(CLUSTER_PARAMETERS)
+    path = "getClusterParameter.getClusterParameter"
+    if type(target) not in (str, list):
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            f"BSON field '{path}' is the wrong type '{type_name(target)}', expected types "
+            "'[string, array]'",
+        )
+    names = [target] if type(target) is str else target
+    if not names:
+        raise MongoError(
+            Code.BAD_VALUE,
+            "Must supply at least one cluster server parameter name to getClusterParameter",
+        )
+    for at, name in enumerate(names):
+        if type(name) is not str:
+            raise MongoError(
+                Code.TYPE_MISMATCH,
+                f"BSON field '{path}.{at}' is the wrong type '{type_name(name)}', expected type "
+                "'string'",
+            )
+    return [_parameter(name) for name in names]
+
+
+async def get_cluster_parameter(request: Request) -> Reply:
+    """Return one parameter, several, or all of them (`"*"`)."""
+    names = _asked(request.target)
+    stored = member_of(request).settings.all_parameters()
+    return {
+        "clusterParameters": [
+            stored.get(name)
+            or {"_id": name, "clusterParameterTime": NEVER, **CLUSTER_PARAMETERS[name].default}
+            for name in names
+        ],
+    }
+
+
+async def set_cluster_parameter(request: Request) -> Reply:
+    """Set one parameter: `{setClusterParameter: {name: {…}}}`."""
+    if len(request.target) > 1:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "setClusterParameter only supports setting exactly one parameter"
+        )
+    member = member_of(request)
+    name, value = next(iter(request.target.items()), ("", {}))
+    read = CLUSTER_PARAMETERS[_parameter(name)].read
+    if type(value) is not dict:
+        raise MongoError(Code.BAD_VALUE, "Cluster parameter value must be an object")
+    for field in value:
+        if field.startswith("$"):
+            raise MongoError(
+                Code.DOLLAR_PREFIXED_FIELD_NAME,
+                f"The dollar ($) prefixed field '{field}' in '{field}' is not allowed in the "
+                "context of an update's replacement document.",
+            )
+    stored: Document = {"clusterParameterTime": member.clock.tick(), **read(value)}
+    await member.settings.put((PARAMETERS, name), stored)
+    return {}
+
+
+COMMANDS = (
+    Command(
+        "getClusterParameter", get_cluster_parameter, OMIT_IN_FTDC, strict=False, admin_only=True,
+        help="Return settings of the whole cluster.",
+    ),
+    Command(
+        "setClusterParameter", set_cluster_parameter, target="object", strict=False,
+        admin_only=True, writes=True, help="Change a setting of the whole cluster.",
+    ),
+)

@@ -1,0 +1,211 @@
+"""`collMod` of an index: hidden, expiry, and the two steps to a unique index.
+
+`prepareUnique` makes an index refuse new duplicates while old ones may stay. `unique` looks for
+those that are left, and makes the index unique when there are none: no new one can appear
+between the look and the change.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.int64 import Int64
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.values import Document
+from psdb_query.describe import text_of
+from psdb_query.numeric import clamp_to_long
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.catalog.timeseries import EXPIRY_SECONDS_MAX, check_seconds
+from psdb_store.indexes.index import Index
+from psdb_store.indexes.specifications import is_true
+from psdb_store.records.collection import Collection
+
+_CHANGES: Final = ("expireAfterSeconds", "hidden", "prepareUnique", "unique", "forceNonUnique")
+_VIOLATION_BYTES_MAX: Final = 8 * 1024 * 1024
+
+
+async def modify_index(request: Request, collection: Collection, change: Document) -> Document:
+    """Change the options of an index; return the reply's fields.
+
+    Raises:
+        MongoError: 27 without the index, 72 for what may not be changed so, 359 for a unique
+            index over duplicates, with `violations`.
+
+    """
+    member = member_of(request)
+    _check_which(change)
+    wanted: Document = {key: change[key] for key in _CHANGES if key in change}
+    if not wanted:
+        raise _refused("no expireAfterSeconds, hidden, unique, or prepareUnique field")
+    if "hidden" in wanted and collection.is_clustered and (
+        change.get("name") == collection.options["clusteredIndex"]["name"]
+    ):
+        raise MongoError(6011800, "The 'hidden' option is not supported for a clustered index")
+    index = _find(collection, change)
+    if "hidden" in wanted and index.name == "_id_":
+        raise MongoError(Code.BAD_VALUE, "can't hide _id index")
+    _check_expiry(index, wanted)
+    _check_unique(index, wanted)
+    if wanted.get("unique") and not index.unique:
+        await _look_for_duplicates(request, collection, index)
+    if request.args.get("dryRun"):
+        return {}
+    reply, changes = _told(index, wanted)
+    if changes:
+        await member.catalogue(
+            member.engine.set_index_options(collection, index.name, changes), request.op
+        )
+    else:  # as in MongoDB, where somebody has asked for what is so already, the log says so
+        await member.catalogue(
+            member.engine.set_options(collection, collection.options, {}), request.op
+        )
+    return reply
+
+
+def _refused(message: str) -> MongoError:
+    return MongoError(Code.INVALID_OPTIONS, message)
+
+
+def _told(index: Index, wanted: Document) -> tuple[Document, Document]:
+    """Return the reply's fields and what changes: nothing that is so already."""
+    reply: Document = {}
+    changes: Document = {}
+    if "expireAfterSeconds" in wanted:
+        old, new = index.spec.get("expireAfterSeconds"), wanted["expireAfterSeconds"]
+        if old is not None:
+            reply["expireAfterSeconds_old"] = Int64(clamp_to_long(old))
+        reply["expireAfterSeconds_new"] = Int64(new)
+        changes["expireAfterSeconds"] = int(new)
+    for name in ("hidden", "prepareUnique"):
+        was = is_true(index.spec.get(name, False))
+        if name in wanted and wanted[name] != was:
+            reply |= {f"{name}_old": was, f"{name}_new": wanted[name]}
+            changes[name] = wanted[name]
+    if wanted.get("unique") and not index.unique:
+        reply["unique_new"] = True
+        changes |= {"unique": True, "prepareUnique": False}
+    if wanted.get("forceNonUnique") and index.unique:
+        reply["forceNonUnique_new"] = True
+        changes["unique"] = False
+    return reply, changes
+
+
+def _check_which(change: Document) -> None:
+    if "name" in change and "keyPattern" in change:
+        raise _refused("Cannot specify both key pattern and name.")
+    if "name" not in change and "keyPattern" not in change:
+        raise _refused("Must specify either index name or key pattern.")
+
+
+def _find(collection: Collection, change: Document) -> Index:
+    wanted = change.get("keyPattern")
+    found = [
+        index for index in collection.indexes.values()
+        if (
+            index.name == change["name"] if wanted is None
+            else list(index.key_pattern.items()) == list(wanted.items())
+        ) and not (collection.is_clustered and index.name == "_id_")
+    ]
+    if len(found) > 1:
+        raise MongoError(
+            Code.AMBIGUOUS_INDEX_KEY_PATTERN,
+            f"index keyPattern {text_of(wanted)} matches {len(found)} indexes, must use index "
+            "name. Conflicting indexes: "
+            + ", ".join(text_of(index.spec) for index in found),
+        )
+    if not found:
+        named = change["name"] if wanted is None else text_of(wanted)
+        raise MongoError(
+            Code.INDEX_NOT_FOUND, f"cannot find index {named} for ns {collection.ns}"
+        )
+    return found[0]
+
+
+def _check_unique(index: Index, wanted: Document) -> None:
+    """Raise 2 and 72 for changes to and from a unique index that may not be, or not together."""
+    if "unique" in wanted and "forceNonUnique" in wanted:
+        raise _refused(
+            "collMod does not support 'unique' and 'forceNonUnique' options at the same time"
+        )
+    if not wanted.get("unique", True):
+        raise MongoError(Code.BAD_VALUE, "Cannot make index non-unique")
+    if not wanted.get("forceNonUnique", True):
+        raise MongoError(Code.BAD_VALUE, "'forceNonUnique: false' is not supported")
+    if wanted.get("prepareUnique", index.prepare_unique) != index.prepare_unique and (
+        len(wanted) > 1
+    ):
+        raise _refused("prepareUnique cannot be combined with any other modification.")
+    if wanted.get("unique") and not (index.unique or index.prepare_unique):
+        raise _refused(
+            "Cannot make index unique with 'prepareUnique=false'. Run collMod to set it first."
+        )
+
+
+def _check_expiry(index: Index, changes: Document) -> None:
+    if "expireAfterSeconds" not in changes:
+        return
+    if index.name == "_id_":
+        raise MongoError(
+            Code.INVALID_OPTIONS, "the _id field does not support TTL indexes"
+        )
+    if len(index.key_pattern) > 1:
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            "TTL indexes are single-field indexes, compound indexes do not support TTL",
+        )
+    seconds = min(changes["expireAfterSeconds"], EXPIRY_SECONDS_MAX)
+    check_seconds(seconds)
+    changes["expireAfterSeconds"] = int(seconds)
+
+
+async def _look_for_duplicates(
+    request: Request, collection: Collection, index: Index
+) -> None:
+    """Raise 359 when documents share a key of an index that is to be unique."""
+    violations = await _violations(request, collection, index)
+    if violations:
+        raise MongoError(
+            Code.CANNOT_CONVERT_INDEX_TO_UNIQUE,
+            "Cannot convert the index to unique. Please resolve conflicting documents before "
+            "running collMod again.",
+            extra={"violations": violations},
+        )
+
+
+async def _violations(
+    request: Request, collection: Collection, index: Index
+) -> list[Document]:
+    """Return the ids of documents that share a key, a group for each key."""
+    groups: list[Document] = []
+    size = 0
+    held: list[int] = []
+    last: bytes | None = None
+    after: tuple[bytes, int] | None = None
+
+    def close() -> None:
+        nonlocal size
+        if len(held) > 1 and size < _VIOLATION_BYTES_MAX:
+            ids = [_id_of(collection, rid) for rid in held]
+            size += len(repr(ids))
+            groups.append({"ids": ids})
+
+    while True:
+        found = index.scan(b"", b"", after=after, limit=YIELD_DOCUMENTS)
+        for key, rid in found:
+            if key != last:
+                close()
+                last, held = key, []
+            held.append(rid)
+        if not found:
+            close()
+            return groups
+        after = found[-1]
+        await request.op.checkpoint(YIELD_DOCUMENTS)
+
+
+def _id_of(collection: Collection, rid: int) -> Any:
+    record = collection.get(rid)
+    return None if record is None else record.document().get("_id")

@@ -1,0 +1,90 @@
+"""`insert`."""
+
+from __future__ import annotations
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_base.values import Document
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.replies import write_error
+from psdb_shardsvr.catalog.collections import name_of
+from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.writes.inserts import InsertRun
+from psdb_shardsvr.writes.writer import writer_of
+from psdb_store.records.collection import Collection
+
+_NULL = 0x0A
+
+
+def raw_documents(request: Request, field: str) -> list[bytes]:
+    """Return the raw documents of a command's array, from the body or a document sequence."""
+    documents = request.sequences.get(field)
+    if documents is not None:
+        return documents
+    for name, _kind, array in bson_codec.fields(request.message.body):
+        if name == field:
+            return [item for _index, kind, item in bson_codec.fields(array) if kind != _NULL]
+    raise AssertionError(f"{field} was parsed but is not in the body")
+
+
+def check_batch_size(count: int) -> None:
+    """Raise 16 for an empty or too large batch of writes."""
+    if not 1 <= count <= WRITE_BATCH_COUNT_MAX:
+        raise MongoError(
+            Code.INVALID_LENGTH,
+            f"Write batch sizes must be between 1 and {WRITE_BATCH_COUNT_MAX}. "
+            f"Got {count} operations.",
+        )
+
+
+async def insert(request: Request) -> Reply:
+    """Insert documents; errors come by index, after the first one only when unordered."""
+    measurements = buckets.behind(request)
+    if measurements is not None:
+        return await _insert_buckets(request, measurements)
+    name = name_of(request)
+    args = request.args
+    raws = raw_documents(request, "documents")
+    check_batch_size(len(raws))
+    run = InsertRun(
+        request, name, writer_of(request), ordered=args.get("ordered", True),
+        validate=not args.get("bypassDocumentValidation", False),
+    )
+    await run.run(raws)
+    request.node.operations.counters.inserted(run.done, run.count)
+    reply: Document = {"n": run.count}
+    if run.errors:
+        reply["writeErrors"] = [write_error(index, error) for index, error in run.errors]
+    return reply
+
+
+async def _insert_buckets(request: Request, collection: Collection) -> Reply:
+    """Insert the measurements of buckets; the reply counts buckets."""
+    raws = raw_documents(request, "documents")
+    check_batch_size(len(raws))
+    options = collection.options["timeseries"]
+    rows = [row for raw in raws for row in buckets.unpacked(raw, options)]
+    run = InsertRun(request, collection.name, writer_of(request), ordered=True, validate=True)
+    await run.run(rows)
+    request.node.operations.counters.inserted(run.done, run.count)
+    if run.errors:
+        return {"n": 0, "writeErrors": [write_error(0, run.errors[0][1])]}
+    return {"n": len(raws)}
+
+
+COMMANDS = (
+    Command(
+        "insert", insert,
+        (
+            Field("documents", "objects", required=True),
+            Field("ordered", "bool"),
+            Field("bypassDocumentValidation", "safe bool"),
+            Field("collectionUUID", "uuid"),
+            Field("bypassEmptyTsReplacement", "bool, not null"),
+        ),
+        writes=True, write_concern=True, api_v1=True, retryable=True,
+        help="Insert documents.",
+    ),
+)

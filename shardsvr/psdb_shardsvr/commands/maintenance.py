@@ -1,0 +1,43 @@
+"""`fsync`: write everything to the data files, and keep writes out (`lock`) to copy them."""
+
+from __future__ import annotations
+
+from bson.int64 import Int64
+
+from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import member_of
+
+
+async def fsync(request: Request) -> Reply:
+    """Make a checkpoint. What was acknowledged is durable already, in the journal."""
+    member = member_of(request)
+    if not request.args.get("lock"):
+        await member.engine.checkpoint()
+        return {"numFiles": 1}
+    locks = await member.fsync_lock.lock(lock_timeout_ms(request))
+    try:
+        await member.engine.checkpoint()
+    except BaseException:
+        member.fsync_lock.unlock()
+        raise
+    request.log.warning(20469, "mongod is locked and no writes are allowed", lockCount=locks)
+    return {**LOCKED_INFO, "lockCount": Int64(locks)}
+
+
+async def fsync_unlock(request: Request) -> Reply:
+    """Take back one lock; writes go on after the last."""
+    locks = member_of(request).fsync_lock.unlock()
+    return {"info": "fsyncUnlock completed", "lockCount": Int64(locks)}
+
+
+COMMANDS = (
+    Command(
+        "fsync", fsync, FSYNC_FIELDS, admin_only=True,
+        help="Write everything to the data files; with lock, keep writes out.",
+    ),
+    Command(
+        "fsyncUnlock", fsync_unlock, strict=False, admin_only=True,
+        help="Let writes in again after fsync.",
+    ),
+)

@@ -1,0 +1,75 @@
+"""`_mergeAuthzCollections`: how `mongorestore` brings back the users and roles of a dump."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.fields import CHECKS, Field
+from psdb_server.auth.accounts import Name, read_name
+from psdb_server.auth.restrictions import check_restrictions
+from psdb_server.auth.role_documents import read_privileges
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.auth.store import ROLES, USERS
+from psdb_shardsvr.catalog.collections import member_of
+
+_KINDS: Final = (("tempUsersCollection", USERS, "user"), ("tempRolesCollection", ROLES, "role"))
+
+
+async def merge(request: Request) -> Reply:
+    """Add those that are missing; with `drop`, put them in the place of those that are there."""
+    args, store = request.args, member_of(request).accounts
+    given = {
+        kind: _read(request, args[field], word) for field, kind, word in _KINDS if args.get(field)
+    }
+    if not given:
+        raise MongoError(
+            Code.BAD_VALUE,
+            'Must provide at least one of "tempUsersCollection" and "tempRolescollection"',
+        )
+    for kind, documents in given.items():
+        collection = await store.ready(kind)
+        present = {one["_id"]: one for one in store.all(kind, args["db"] or None)}
+        with store.unit() as unit:
+            for key in present if args.get("drop") else ():
+                if key not in documents:
+                    unit.remove(collection, key)
+            for key, document in documents.items():
+                if args.get("drop") or key not in present:
+                    unit.put(collection, document)
+    return {}
+
+
+def _read(request: Request, ns: str, word: str) -> dict[str, Document]:
+    """Return the users or roles of a collection that belong to the chosen database, by `_id`."""
+    db, _, name = ns.partition(".")
+    if db != "admin":
+        raise MongoError(Code.BAD_VALUE, f"{ns} is no collection of the admin database")
+    collection = member_of(request).engine.collection(db, name)
+    found = {}
+    for record in [] if collection is None else collection.scan(None, collection.count):
+        one = record.document()
+        whose = Name(*(CHECKS["string"](one.get(field), field) for field in ("db", word)))
+        for role in CHECKS["array"](one.get("roles"), "roles"):
+            read_name(CHECKS["object"](role, "roles"), "role", whose.db)
+        if word == "user":
+            CHECKS["object"](one.get("credentials"), "credentials")
+        else:
+            read_privileges(CHECKS["array"](one.get("privileges"), "privileges"))
+        check_restrictions(one.get("authenticationRestrictions"))
+        if request.args["db"] in ("", whose.db):
+            found[whose.identifier] = {**one, "_id": whose.identifier}
+    return found
+
+
+COMMANDS = (
+    Command(
+        "_mergeAuthzCollections", merge,
+        (
+            Field("tempUsersCollection", "string"), Field("tempRolesCollection", "string"),
+            Field("db", "string", required=True), Field("drop", "safe bool"),
+        ),
+        admin_only=True, writes=True, write_concern=True, help="Restore users and roles.",
+    ),
+)

@@ -1,0 +1,35 @@
+"""`appendOplogNote`: an entry that changes no user's data, and lets the log's time go on.
+
+The latest note is kept as a document; the oplog shows its writing as an operation `n`.
+"""
+
+from __future__ import annotations
+
+from psdb_base.errors import Code, MongoError
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.catalog.settings import OPLOG_NOTE
+
+
+async def append_oplog_note(request: Request) -> Reply:
+    """Log `data`, unless the log has reached `maxClusterTime`."""
+    member, wanted = member_of(request), request.args.get("maxClusterTime")
+    last = member.engine.state.last_time
+    if wanted is not None and wanted <= last:
+        raise MongoError(
+            Code.STALE_CLUSTER_TIME,
+            f"Requested maxClusterTime {wanted} is less or equal to the last primary OpTime: "
+            f"{last}",
+        )
+    await member.settings.put(OPLOG_NOTE, {"after": last, "data": request.args["data"]})
+    return {}
+
+
+COMMANDS = (
+    Command(
+        "appendOplogNote", append_oplog_note,
+        (Field("data", "object", required=True), Field("maxClusterTime", "timestamp")),
+        admin_only=True, writes=True, write_concern=True, help="Add a no-op entry to the oplog.",
+    ),
+)

@@ -1,0 +1,83 @@
+"""`profile`, `top`: what operations do, and how much each collection is used."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import MISSING, Document
+from psdb_server.arguments.fields import CHECKS, Field, sample_rate
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import create_quietly, member_of
+from psdb_shardsvr.maintenance.profiler import PROFILE, SIZE_BYTES, Level
+from psdb_shardsvr.planning.filter_text import filter_document
+
+
+async def profile(request: Request) -> Reply:
+    """Set a database's profiling level (-1: only tell it); return what was set before."""
+    member, args = member_of(request), request.args
+    level: int = CHECKS["int"](request.target, "profile.profile")
+    was = member.profiler.level(request.db)
+    reply: Document = {
+        "was": was.level, "slowms": member.slow_ms, "sampleRate": member.sample_rate,
+    }
+    if was.filter_spec is not None:
+        reply["filter"] = was.filter_spec
+        reply["note"] = (
+            "When a filter expression is set, slowms and sampleRate are not used for profiling "
+            "and slow-query log lines."
+        )
+    rate = sample_rate(args.get("sampleRate"))
+    chosen = _filter(request, args.get("filter", MISSING), was)
+    missing = member.engine.collection(request.db, PROFILE) is None
+    if level > 0 and missing and member.is_primary:
+        options: Document = {"capped": True, "size": SIZE_BYTES}
+        async with member.fsync_lock.passage(request.op):
+            await create_quietly(member, request.db, PROFILE, options)
+    if "slowms" in args:
+        member.slow_ms = args["slowms"]
+    if rate is not None:
+        member.sample_rate = rate
+    chosen.level = level if 0 <= level <= 2 else was.level
+    member.profiler.set(request.db, chosen)
+    return reply
+
+
+def _filter(request: Request, spec: Any, was: Level) -> Level:
+    """Return the filter to be: a new one, none after "unset", else the one there was."""
+    if spec is MISSING:
+        return Level(was.level, was.filter_spec, was.filter)
+    if spec == "unset":
+        return Level(was.level)
+    if type(spec) is not dict:
+        raise MongoError(
+            Code.BAD_VALUE, "Expected an object, or the string 'unset'."
+        )
+    from psdb_query.filters import compile_filter
+
+    compiled = compile_filter(spec, member_of(request).context())
+    return Level(was.level, filter_document(compiled.tree), compiled)
+
+
+async def top(request: Request) -> Reply:
+    """Return how often and how long each collection was used, in microseconds."""
+    member = member_of(request)
+    totals: Document = {"note": "all times in microseconds"}
+    for collection in sorted(member.engine.catalogue.all(), key=lambda one: one.ns):
+        if collection.usage is not None:
+            totals[collection.ns] = collection.usage.top()
+    return {"totals": totals}
+
+
+COMMANDS = (
+    Command(
+        "profile", profile,
+        target="int", fields=(
+            Field("slowms", "int"),
+            Field("sampleRate", "number"),
+            Field("filter", "any"),
+        ),
+        help="Set a database's profiling level.",
+    ),
+    Command("top", top, strict=False, admin_only=True, help="How much each collection is used."),
+)

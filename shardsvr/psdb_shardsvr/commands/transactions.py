@@ -1,0 +1,134 @@
+"""What ends transactions: the commands of clients, and those of a commit over several shards."""
+
+from __future__ import annotations
+
+from psdb_base.errors import Code, MongoError
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.transactions import two_phase_commit
+from psdb_shardsvr.transactions.sessions import SessionTransaction, aborted, committed, session_of
+from psdb_world.hybrid_clock import time_of
+
+
+def _transaction(request: Request) -> SessionTransaction | None:
+    """Return the open transaction that a command is to end, None when it was committed."""
+    if request.generic.autocommit is None:
+        raise MongoError(
+            Code.COMMAND_FAILED, f"{request.command.name} must be run within a transaction"
+        )
+    return member_of(request).transactions.ending(request)
+
+
+async def commit(request: Request) -> Reply:
+    """Commit a transaction; one that is committed already has the same answer again."""
+    transaction = _transaction(request)
+    if transaction is not None:
+        work, name, session = transaction.work, request.command.name, session_of(request)
+        if work.made:
+            await member_of(request).catalogue(work.commit_with_collections(name, *session))
+        else:
+            work.commit(name, *session)
+    return {}
+
+
+async def abort(request: Request) -> Reply:
+    """Abort a transaction."""
+    transaction = _transaction(request)
+    if transaction is None:
+        raise committed(session_of(request)[1])
+    transaction.work.end()
+    return {}
+
+
+async def coordinate(request: Request) -> Reply:
+    """Commit a transaction that has written to several shards, or tell how it has ended.
+
+    Without participants it is asked by a router that does not know them: who hears "aborted" begins
+    anew, so what is not prepared here is ended for good before that is said.
+    """
+    member, (lsid, number) = member_of(request), session_of(request)
+    transactions = member.transactions
+    change = transactions.committing.get((lsid, number))
+    if change is None:
+        participants = request.args.get("participants")
+        if transactions.was_committed(lsid, number):
+            return {}
+        if not participants:
+            await _recover(request)
+            return {}
+        transactions.check_number(lsid, number)
+        change = two_phase_commit.begin(member, lsid, number, participants)
+    await request.op.watch(change.answer)
+    return {}
+
+
+async def _recover(request: Request) -> None:
+    """Return when a transaction is committed; raise 251 when it never will be."""
+    member, (lsid, number) = member_of(request), session_of(request)
+    transactions = member.transactions
+    transactions.end_part(lsid, number)
+    prepared = member.engine.state.prepared.get(lsid, number)
+    if prepared is not None:
+
+        async def decided() -> None:
+            await prepared.ended
+
+        await request.op.wait(decided())
+    if not transactions.was_committed(lsid, number):
+        raise aborted(number)
+
+
+async def prepare(request: Request) -> Reply:
+    """Put a transaction's part into the log; the answer, which waits for that, is a vote."""
+    known = member_of(request).engine.state.prepared.get(*session_of(request))
+    if known is None:
+        transaction = _transaction(request)
+        if transaction is None:
+            raise committed(session_of(request)[1])
+        work = transaction.work.prepare("commitTransaction", *session_of(request))
+        known = await (member_of(request).catalogue(work) if transaction.work.made else work)
+    return {"prepareTimestamp": time_of(known.at)}
+
+
+async def decide(request: Request) -> Reply:
+    """Commit what is prepared, at the time that is given, or abort it where there is none.
+
+    What is not there any more has done so before. A part that is not prepared when the abort comes
+    never will be.
+    """
+    member, (lsid, number) = member_of(request), session_of(request)
+    time = request.args.get("commitTimestamp")
+    prepared = member.engine.state.prepared.get(lsid, number)
+    if prepared is None:
+        member.transactions.end_part(lsid, number)
+    elif time is None:
+        member.engine.transactions.abort_prepared(prepared, "commitTransaction")
+    else:
+        member.engine.transactions.commit_prepared(prepared, time, "commitTransaction")
+    return {}
+
+
+COMMANDS = (
+    Command(
+        "_shardsvrDecideTransaction", decide, (Field("commitTimestamp", "timestamp"),),
+        admin_only=True, writes=True, help="Internal: what becomes of a prepared transaction.",
+    ),
+    Command(
+        "_shardsvrPrepareTransaction", prepare, admin_only=True, writes=True,
+        help="Internal: vote on the commit of a transaction.",
+    ),
+    Command(
+        "abortTransaction", abort, (Field("recoveryToken", "object"),), admin_only=True,
+        writes=True, write_concern=True, api_v1=True, help="Abort a transaction.",
+    ),
+    Command(
+        "commitTransaction", commit, (Field("recoveryToken", "object"),), admin_only=True,
+        writes=True, write_concern=True, api_v1=True, help="Commit a transaction.",
+    ),
+    Command(
+        "coordinateCommitTransaction", coordinate, (Field("participants", "objects"),),
+        admin_only=True, writes=True, write_concern=True,
+        help="Internal: commit a transaction that has written to several shards.",
+    ),
+)

@@ -1,0 +1,300 @@
+"""The commands about users: `createUser` and its kin."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.filters import compile_filter
+from psdb_server.arguments.fields import Field
+from psdb_server.auth import scram
+from psdb_server.auth.accounts import EXTERNAL, Name, names_in, read_name, role_rows
+from psdb_server.auth.builtin_roles import builtin_role
+from psdb_server.auth.restrictions import check_restrictions
+from psdb_server.auth.role_documents import describe
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.node import Node
+from psdb_shardsvr.auth.store import USERS, AccountStore
+from psdb_shardsvr.catalog.collections import member_of
+
+_NOT_EXTERNAL: Final = (
+    "Must provide a 'pwd' field for all user documents, except those with '$external' as the "
+    "user's source db"
+)
+
+
+def store_of(request: Request) -> AccountStore:
+    """Return the member's users and roles."""
+    return member_of(request).accounts
+
+
+def read_roles(request: Request, rows: list[Any], store: AccountStore) -> list[Name]:
+    """Read the roles that a command grants; 31 for one that there is not."""
+    names = [read_name(row, "role", request.db) for row in rows]
+    for name in names:
+        if builtin_role(*name) is None and store.role(name) is None:
+            raise MongoError(Code.ROLE_NOT_FOUND, f"Could not find role: {name}")
+    return list(dict.fromkeys(names))
+
+
+def _mechanisms(args: Document) -> list[str]:
+    mechanisms = args.get("mechanisms")
+    digested = args.get("digestPassword", True)
+    if mechanisms is None:
+        mechanisms = [scram.SHA_1, scram.SHA_256]
+    if not mechanisms:
+        raise MongoError(Code.BAD_VALUE, "mechanisms field must not be empty")
+    for name in mechanisms:
+        if name not in scram.MECHANISMS:
+            raise MongoError(Code.BAD_VALUE, f"Unknown auth mechanism '{name}'")
+    if scram.SHA_256 in mechanisms and not digested:
+        raise MongoError(
+            Code.BAD_VALUE, "Use of SCRAM-SHA-256 requires undigested passwords"
+        )
+    return list(mechanisms)
+
+
+def _credentials(node: Node, name: Name, args: Document) -> Document:
+    """Return what is stored of a new password, for each mechanism that the user may use."""
+    password = args["pwd"]
+    if not password:
+        raise MongoError(Code.BAD_VALUE, "Password cannot be empty")
+    stored: Document = {}
+    for one in _mechanisms(args):
+        mechanism = scram.MECHANISMS[one]
+        secret = scram.prepared(
+            mechanism, name.name, password, digested=not args.get("digestPassword", True)
+        )
+        iterations = node.parameters[mechanism.parameter]
+        stored[one] = scram.credentials(mechanism, secret, iterations, node.world.secrets)
+    return stored
+
+
+async def create_user(request: Request) -> Reply:
+    """Make a user."""
+    args, store = request.args, store_of(request)
+    name = Name(request.db, request.target)
+    if not name.name:
+        raise MongoError(Code.BAD_VALUE, "User document needs 'user' field to be non-empty")
+    if request.db == "local":
+        raise MongoError(Code.BAD_VALUE, "Cannot create users in the local database")
+    if request.db == EXTERNAL and "pwd" in args:
+        raise MongoError(
+            Code.BAD_VALUE,
+            "Cannot set the password for users defined on the '$external' database",
+        )
+    if request.db != EXTERNAL and "pwd" not in args:
+        raise MongoError(Code.BAD_VALUE, _NOT_EXTERNAL)
+    secret = {"external": True} if request.db == EXTERNAL else _credentials(
+        request.node, name, args
+    )
+    document: Document = {
+        "_id": name.identifier, "userId": Binary(request.node.world.secrets(16), 4),
+        "user": name.name, "db": name.db, "credentials": secret,
+    }
+    if "customData" in args:
+        document["customData"] = args["customData"]
+    restrictions = check_restrictions(args.get("authenticationRestrictions"))
+    if restrictions:
+        document["authenticationRestrictions"] = restrictions
+    collection = await store.ready(USERS)
+    document["roles"] = role_rows(read_roles(request, args["roles"], store))
+    if store.get(USERS, name) is not None:
+        raise MongoError(51003, f'User "{name}" already exists')
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+async def update_user(request: Request) -> Reply:
+    """Change a user; what is not named stays as it is."""
+    args, store = request.args, store_of(request)
+    name = Name(request.db, request.target)
+    given = {"pwd", "roles", "customData", "authenticationRestrictions", "mechanisms"} & set(args)
+    if not given:
+        raise MongoError(
+            Code.BAD_VALUE, "Must specify at least one field to update in updateUser"
+        )
+    if "mechanisms" in args and "pwd" not in args:
+        _keep_only(store, name, _mechanisms(args))
+    secret = _credentials(request.node, name, args) if "pwd" in args else None
+    collection = await store.ready(USERS)
+    document = _existing(store, name, f"User {name} not found")
+    if secret is not None:
+        document["credentials"] = secret
+    elif "mechanisms" in args:
+        kept = _keep_only(store, name, _mechanisms(args))
+        document["credentials"] = kept
+    if "customData" in args:
+        document["customData"] = args["customData"]
+    if "authenticationRestrictions" in args:
+        document["authenticationRestrictions"] = check_restrictions(
+            args["authenticationRestrictions"]
+        )
+    if "roles" in args:
+        document["roles"] = role_rows(read_roles(request, args["roles"], store))
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+def _keep_only(store: AccountStore, name: Name, mechanisms: list[str]) -> Document:
+    """Return a user's credentials for some of the mechanisms that there are credentials for."""
+    stored = _existing(store, name, f"User {name} not found")["credentials"]
+    if not set(mechanisms) <= set(stored):
+        raise MongoError(
+            Code.BAD_VALUE, "mechanisms field must be a subset of previously set mechanisms"
+        )
+    return {one: stored[one] for one in stored if one in mechanisms}
+
+
+def _existing(store: AccountStore, name: Name, message: str) -> Document:
+    document = store.get(USERS, name)
+    if document is None:
+        raise MongoError(Code.USER_NOT_FOUND, message)
+    return document
+
+
+async def drop_user(request: Request) -> Reply:
+    """Remove a user."""
+    store, name = store_of(request), Name(request.db, request.target)
+    collection = await store.ready(USERS)
+    _existing(store, name, f"User '{name}' not found")
+    with store.unit() as unit:
+        unit.remove(collection, name.identifier)
+    return {}
+
+
+async def drop_all_users(request: Request) -> Reply:
+    """Remove the users of a database."""
+    store = store_of(request)
+    collection = await store.ready(USERS)
+    gone = store.all(USERS, request.db)
+    with store.unit() as unit:
+        for document in gone:
+            unit.remove(collection, document["_id"])
+    return {"n": len(gone)}
+
+
+async def change_roles(request: Request) -> Reply:
+    """Grant roles to a user, or take them back."""
+    store, name = store_of(request), Name(request.db, request.target)
+    kind = request.command.name
+    if not request.args["roles"]:
+        raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "roles" array')
+    collection = await store.ready(USERS)
+    document = _existing(store, name, f'Could not find user "{name.name}" for db "{name.db}"')
+    changed = read_roles(request, request.args["roles"], store)
+    kept = [role for role in names_in(document) if role not in changed]
+    document["roles"] = role_rows([*kept, *changed] if kind == "grantRolesToUser" else kept)
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+# -- telling of users --------------------------------------------------------------------------
+
+
+async def users_info(request: Request) -> Reply:
+    """Tell of users: one, several, all of a database, all."""
+    args, store, target = request.args, store_of(request), request.target
+    details = args.get("showPrivileges") or args.get("showAuthenticationRestrictions")
+    names = asked_for(request, "user")
+    if names is None:
+        if details:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "Privilege or restriction details require exact-match usersInfo queries",
+            )
+        everywhere = type(target) is dict and "forAllDBs" in target
+        found = store.all(USERS, None if everywhere else request.db)
+    else:
+        found = [one for one in (store.get(USERS, name) for name in sorted(names)) if one]
+    rows = [await _shown(store, document, args) for document in found]
+    if "filter" in args:
+        member = member_of(request)
+        chosen = compile_filter(args["filter"], member.context())
+        rows = [row for row in rows if chosen.matches(row, member.env())]
+    return {"users": rows}
+
+
+def asked_for(request: Request, field: str) -> list[Name] | None:
+    """Return the names that `usersInfo` or `rolesInfo` asks for, None for all there are."""
+    target = request.target
+    if type(target) is list:
+        return [read_name(one, field, request.db) for one in target]
+    if type(target) is str or (type(target) is dict and "forAllDBs" not in target):
+        return [read_name(target, field, request.db)]
+    return None
+
+
+async def _shown(store: AccountStore, document: Document, args: Document) -> Document:
+    credentials = document.pop("credentials")
+    if args.get("showCredentials"):
+        document["credentials"] = credentials
+    if args.get("showCustomData") is False:
+        document.pop("customData", None)
+    external = credentials.get("external")
+    document["mechanisms"] = ["external"] if external else sorted(credentials)
+    restrictions = document.pop("authenticationRestrictions", None)
+    if not (args.get("showPrivileges") or args.get("showAuthenticationRestrictions")):
+        return document
+    account = await store.account(Name(document["db"], document["user"]))
+    assert account is not None, "its document is there"
+    if args.get("showAuthenticationRestrictions"):
+        document["authenticationRestrictions"] = restrictions or []
+    return document | {
+        "inheritedRoles": role_rows(account.granted.roles),
+        "inheritedPrivileges": describe(account.granted.privileges),
+        "inheritedAuthenticationRestrictions": account.granted.restrictions,
+    }
+
+
+_ROLES: Final = Field("roles", "array", required=True)
+_SECRET: Final = (
+    Field("pwd", "string"),
+    Field("customData", "object"),
+    Field("digestPassword", "safe bool"),
+    Field("authenticationRestrictions", "array"),
+    Field("mechanisms", "array"),
+)
+
+COMMANDS = (
+    Command(
+        "createUser", create_user, (*_SECRET, _ROLES), target="text", writes=True,
+        write_concern=True, help="Make a user.",
+    ),
+    Command(
+        "dropAllUsersFromDatabase", drop_all_users, writes=True, write_concern=True,
+        help="Remove the users of a database.",
+    ),
+    Command(
+        "dropUser", drop_user, target="text", writes=True, write_concern=True,
+        help="Remove a user.",
+    ),
+    Command(
+        "grantRolesToUser", change_roles, (_ROLES,), target="text", writes=True,
+        write_concern=True, help="Let a user do more.",
+    ),
+    Command(
+        "revokeRolesFromUser", change_roles, (_ROLES,), target="text", writes=True,
+        write_concern=True, help="Let a user do less.",
+    ),
+    Command(
+        "updateUser", update_user, (*_SECRET, Field("roles", "array")), target="text",
+        writes=True, write_concern=True, help="Change a user.",
+    ),
+    Command(
+        "usersInfo", users_info, (
+            Field("showAuthenticationRestrictions", "safe bool"),
+            Field("showCredentials", "safe bool"),
+            Field("showCustomData", "safe bool"),
+            Field("showPrivileges", "safe bool"),
+            Field("filter", "object"),
+        ),
+        read_concern=True, help="Tell of users.",
+    ),
+)

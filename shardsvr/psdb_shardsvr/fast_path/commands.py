@@ -1,0 +1,207 @@
+"""The commands that have a lane: a class and a row each."""
+
+from __future__ import annotations
+
+import struct
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.binary import Binary
+from bson.int64 import Int64
+from bson.objectid import ObjectId
+
+from psdb_base import bson_codec, order
+from psdb_base.shard_versions import UNSHARDED, Routed
+from psdb_base.values import Document
+from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.updates import Update, compile_update
+from psdb_server.dispatch.replies import close_body, document_elements
+from psdb_server.dispatch.templates import Lane, Precedent
+from psdb_shardsvr.fast_path.base import ExpressLane
+from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
+from psdb_shardsvr.writes import documents
+from psdb_store.log.entry import SessionPart
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+from psdb_store.write_unit import insert_alone
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+
+_POINTS: Final = frozenset({Binary, Int64, ObjectId, int, str})
+_QUICK: Final = frozenset({"$inc", "$max", "$min", "$mul", "$set", "$unset"})
+"""Update operators that need no clock and evaluate nothing."""
+_ONE: Final = bson_codec.encode({"n": 1})
+_INSERTED: Final = _ONE[4:-1]
+_MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
+_FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
+_BY_INT: Final = b"\x03filter\0\x0e\0\0\0\x10_id\0"
+_BY_OBJECT_ID: Final = b"\x03filter\0\x16\0\0\0\x07_id\0"
+_ID_AT: Final = len(_BY_INT)
+_CURSOR: Final = struct.Struct("<8si12si3s")
+
+
+def _fields(known: Precedent) -> Document:
+    """Return the fields that vary; none when they are others than the precedent's."""
+    fields = bson_codec.decode(close_body(known.elements))
+    return fields if tuple(fields) == known.varying else {}
+
+
+def _session(known: Precedent, result: bytes) -> SessionPart | None:
+    """Return what makes a write of one statement retryable."""
+    if known.lsid is None or known.txn_number is None:
+        return None
+    return SessionPart(known.lsid, known.txn_number, [(0, 0, result)])
+
+
+def _record(collection: Collection, spec: Any) -> Record | None:
+    if type(spec) is not dict or len(spec) != 1 or type(spec.get("_id")) not in _POINTS:
+        return None
+    return collection.by_id(order.key(spec["_id"]))
+
+
+class Find(ExpressLane):
+    """`find` of a document that is there."""
+
+    counted = "returned"
+    writes = False
+    serves_sharded = True
+
+    def __init__(self, member: Member, known: Precedent, routed: Routed | None) -> None:
+        super().__init__(member, known, routed)
+        self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": known.ns})
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Look it up; the commonest keys are taken from the bytes."""
+        kind, value = known.elements[:_ID_AT], known.elements[_ID_AT:]
+        if kind == _BY_OBJECT_ID and value[12:] == b"\0":
+            record = collection.by_id(order.OBJECT_ID_LEAD + value[:12])
+        elif kind == _BY_INT and value[4:] == b"\0":
+            record = collection.by_id(order.key(int.from_bytes(value[:4], "little", signed=True)))
+        elif kind.endswith(b"_id\0"):
+            record = _record(collection, _fields(known).get("filter"))
+        else:
+            return None
+        if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
+            return None
+        raw, end = record.raw, self._end
+        return _CURSOR.pack(
+            b"\x03cursor", len(raw) + len(end) + 23, b"\x04firstBatch", len(raw) + 8, b"\x030"
+        ) + raw + end
+
+
+class Insert(ExpressLane):
+    """`insert` of one document."""
+
+    counted = "inserted"
+    looks_up = False
+    is_statement = True
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Insert it."""
+        raw = known.statement or known.only_element()
+        if raw is None:
+            return None
+        engine, session, wall_ms = self.member.engine, _session(known, _ONE), self.wall_ms()
+        acknowledge = partial(self.acknowledge, known, _INSERTED)
+        document, line = documents.as_it_is(raw) or (None, b"")
+        if document is None:
+            raw, document = documents.prepare_insert(self.member, raw)
+        elif self.is_unsharded and insert_alone(
+            engine.writer, engine.clock.next(wall_ms), wall_ms, collection, raw,
+            order.key(document["_id"]), line, session, acknowledge,
+        ):
+            return _INSERTED
+        unit = engine.unit("insert", collection if self.is_unsharded else None)
+        try:
+            unit.insert(collection, raw, document, line=line)
+            unit.commit_statement(session, wall_ms, acknowledge)
+        except BaseException:
+            unit.abort()
+            raise
+        return _INSERTED
+
+
+class UpdateOne(ExpressLane):
+    """`update` of one document that is there, and is changed."""
+
+    counted = "updated"
+    is_statement = True
+    _latest: tuple[bytes, Update] | None = None
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Change it."""
+        raw = known.statement or known.only_element()
+        one = {} if raw is None else bson_codec.decode(raw)
+        if one.pop("multi", False) is not False or one.pop("upsert", False) is not False:
+            return None
+        if len(one) != 2:
+            return None
+        return self.modify(collection, known, one.get("q"), one.get("u"))
+
+    def modify(
+        self, collection: Collection, known: Precedent, query: Any, spec: Any, *,
+        wants_new: bool = False,
+    ) -> bytes | None:
+        """Change a document; return the elements of the reply, None where nothing changes."""
+        record = _record(collection, query)
+        if record is None or type(spec) is not dict or not spec or not _QUICK.issuperset(spec):
+            return None
+        text = bson_codec.encode(spec)
+        if self._latest is None or self._latest[0] != text:
+            self._latest = text, compile_update(spec, DEFAULT_CONTEXT)
+        update = self._latest[1]
+        if update.needs_position or not record.is_plain:
+            return None
+        before, old = record.raw, record.peek()
+        raw, new = documents.prepare_update(update.apply(old, {}), old)
+        if raw == before:
+            return None
+        result, elements = _MODIFIED, _MODIFIED[4:-1]
+        if not self.is_statement:
+            result = close_body(b"%b\x03before\0%b\x03after\0%b" % (elements, before, raw))
+            elements = b"%b\x03value\0%b" % (_FOUND, raw if wants_new else before)
+        unit = self.member.engine.unit(known.name, collection if self.is_unsharded else None)
+        try:
+            unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
+            unit.commit_statement(
+                _session(known, result), self.wall_ms(), partial(self.acknowledge, known, elements)
+            )
+        except BaseException:
+            unit.abort()
+            raise
+        return elements
+
+
+class FindAndModify(UpdateOne):
+    """`findAndModify` of such a document."""
+
+    is_statement = False
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Change it, and return it."""
+        fields = _fields(known)
+        wants_new = fields.get("new", False)
+        if type(wants_new) is not bool or fields.get("upsert", False) is not False:
+            return None
+        query, spec = fields.get("query"), fields.get("update")
+        return self.modify(collection, known, query, spec, wants_new=wants_new)
+
+
+_LANES: Final[dict[str, type[ExpressLane]]] = {
+    "find": Find, "findAndModify": FindAndModify, "insert": Insert, "update": UpdateOne,
+}
+_IN_TRANSACTIONS: Final[dict[str, type[ExpressLane]]] = {
+    "_shardsvrDecideTransaction": Decide, "_shardsvrPrepareTransaction": Prepare,
+    "commitTransaction": Commit, "insert": StagedInsert,
+}
+
+
+def open_lane(member: Member, known: Precedent, routed: Routed | None) -> Lane | None:
+    """Return the lane of a precedent; there is none to the server's own collections."""
+    if known.db in ("admin", "config", "local") and known.name in _LANES:
+        return None
+    lane = (_LANES if known.generic.autocommit is None else _IN_TRANSACTIONS).get(known.name)
+    if lane is None or not (routed is None or routed.shard is UNSHARDED or lane.serves_sharded):
+        return None
+    return lane(member, known, routed).answer

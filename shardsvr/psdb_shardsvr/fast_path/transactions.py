@@ -1,0 +1,149 @@
+"""The lanes of transactions: an insert, the commit, and both steps of one over several shards.
+
+A transaction may have written anywhere, so its entries end the era.
+"""
+
+from __future__ import annotations
+
+from psdb_base.errors import MongoError
+from psdb_base.session_id import SessionId
+from psdb_server.dispatch.replies import document_elements
+from psdb_server.dispatch.templates import Answer, Precedent
+from psdb_shardsvr.fast_path.base import ExpressLane
+from psdb_shardsvr.transactions.sessions import SessionTransaction
+from psdb_shardsvr.writes import documents
+from psdb_store.records.collection import Collection
+from psdb_wire.connection import Connection
+from psdb_world.hybrid_clock import time_of
+
+_BY = "commitTransaction"
+_ONE = document_elements({"n": 1})
+_COMMIT_TIME = b"\x11commitTimestamp\0"
+
+
+def _open(lane: ExpressLane, lsid: SessionId, number: int) -> SessionTransaction | None:
+    """Return a session's transaction if it has this number, goes on, and made no collection."""
+    found = lane.member.transactions.latest.get(lsid)
+    if found is None or found.number != number or not found.is_open or found.work.made:
+        return None
+    return found
+
+
+class StagedInsert(ExpressLane):
+    """`insert` of one document in a transaction, which it may begin. Nothing is logged."""
+
+    counted = "inserted"
+    writes = looks_up = False
+    is_statement = serves_sharded = True
+
+    def answer(self, known: Precedent, connection: Connection) -> Answer:
+        """Answer a request; None when it has to take the road."""
+        reply = super().answer(known, connection)
+        if reply is not None and known.lsid is not None:
+            self.member.transactions.latest[known.lsid].connection = connection
+        return reply
+
+    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+        """Stage it, where nothing can stand against it."""
+        member, lsid, number, raw = self.member, known.lsid, known.txn_number, known.statement
+        if lsid is None or number is None or lsid in member.steps.turns or member.era.end is None:
+            return None
+        document, _ = documents.as_it_is(raw) or (None, None)
+        if document is None or collection.busy is not None:
+            return None
+        if not (self.ownership is None or self.ownership.owns(document)):
+            return None
+        if not known.generic.start_transaction:
+            transaction = _open(self, lsid, number)
+            if transaction is None or "atClusterTime" in transaction.read_concern:
+                return None
+            if self._routed is not None and collection not in transaction.work.touched:
+                return None  # it may have moved here since the snapshot
+            transaction.work.insert(collection, raw, document)
+            return _ONE
+        transactions, earlier = member.transactions, member.transactions.latest.get(lsid)
+        if transactions.active(lsid) >= number or (earlier is not None and earlier.is_open):
+            return None
+        begun = transactions.begin(lsid, number, known.read_concern)
+        try:
+            begun.work.insert(collection, raw, document)
+        except MongoError:
+            transactions.take_back(begun, earlier)
+            raise
+        return _ONE
+
+
+class Ending(ExpressLane):
+    """What ends a transaction, or a phase of it, and has nothing to wait for before."""
+
+    looks_up = False
+
+    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:
+        """Return the elements of the reply. With None nothing has changed; an error is final."""
+        raise NotImplementedError
+
+    def answer(self, known: Precedent, connection: Connection) -> Answer:
+        """Answer a request; None when it has to take the road."""
+        member, lsid, number = self.member, known.lsid, known.txn_number
+        engine, replica_set = member.engine, member.replica_set
+        if (
+            lsid is None or number is None or lsid in member.steps.turns
+            or member.profiler.active or member.fail_points.active or member.settings.any_set
+            or member.fsync_lock.locks or engine.writer.refusal is not None
+            or not (replica_set is None or replica_set.admits(known.db))
+        ):
+            return None
+        started, journal = self._now(), engine.journal
+        journal.hold(connection.id)
+        try:
+            elements = self.end(known, lsid, number)
+        except MongoError as error:
+            return self._failure(known, error)
+        finally:
+            journal.release()
+        if elements is None:
+            return None
+        member.fsync_lock.entered += 1
+        if replica_set is not None or journal.end.index > engine.versions.commit_index:
+            return self._when_committed(known, connection, elements, engine.writer.term)
+        reply = member.success(known.request_id, elements)
+        self._count(known, connection, None, started, reply)
+        return reply
+
+
+class Commit(Ending):
+    """`commitTransaction`."""
+
+    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
+        """Commit it."""
+        transaction = _open(self, lsid, number)
+        if transaction is None or self.member.transactions.active(lsid) != number:
+            return None
+        transaction.work.commit(_BY, lsid, number)
+        return b""
+
+
+class Prepare(Ending):
+    """A participant's vote."""
+
+    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
+        """Prepare it."""
+        transaction = _open(self, lsid, number)
+        if transaction is None or self.member.transactions.active(lsid) != number:
+            return None
+        at = transaction.work.prepare_now(_BY, lsid, number).at
+        return b"\x11prepareTimestamp\0" + at.to_bytes(8, "little")
+
+
+class Decide(Ending):
+    """A coordinator's decision to commit."""
+
+    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:
+        """Commit what is prepared."""
+        engine = self.member.engine
+        prepared = engine.state.prepared.get(lsid, number)
+        if prepared is None or known.elements[:-8] != _COMMIT_TIME:
+            return None
+        time = time_of(int.from_bytes(known.elements[-8:], "little"))
+        engine.transactions.commit_prepared(prepared, time, _BY)
+        return b""

@@ -1,0 +1,103 @@
+"""How often and how long each collection was used: `top`, latencies of `$collStats`.
+
+Times are microseconds. Histograms have MongoDB's buckets: powers of two up to 2048, then two
+of equal width for each power.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bson.int64 import Int64
+
+from psdb_base.values import Document
+from psdb_server.diagnostics.counters import WRITES, kind_of
+
+_TOP: Final = ("queries", "getmore", "insert", "update", "remove", "commands")
+_TOP_FIELD: Final = {
+    "delete": "remove", "find": "queries", "getMore": "getmore", "insert": "insert",
+    "update": "update",
+}
+_HALVED_FROM: Final = 2048
+_FRESH_MAX: Final = 32
+
+
+def bucket_of(bits: int, upper: bool) -> int:
+    """Return the lower bound of a time's bucket.
+
+    Args:
+        bits: How many the time in microseconds has.
+        upper: It is in the upper half of what has so many.
+
+    """
+    if bits < 2:
+        return 0
+    power = 1 << (bits - 1)
+    return power + power // 2 if upper and power >= _HALVED_FROM else power
+
+
+class Usage:
+    """The use of one namespace since the start."""
+
+    __slots__ = ("_fresh", "_places", "_totals")
+
+    def __init__(self) -> None:
+        self._fresh: list[tuple[str, int]] = []
+        self._totals: dict[str, list[int]] = {}
+        self._places: dict[tuple[str, int, bool], int] = {}
+
+    def add(self, command: str, micros: int) -> None:
+        """Count one operation; the sums are made for many at a time."""
+        self._fresh.append((command, micros))
+        if len(self._fresh) >= _FRESH_MAX:
+            self._sum_up()
+
+    def _sum_up(self) -> None:
+        for command, micros in self._fresh:
+            total = self._totals.setdefault(command, [0, 0])
+            total[0] += 1
+            total[1] += micros
+            bits = micros.bit_length()
+            place = command, bits, bits > 1 and micros >> (bits - 2) == 3
+            self._places[place] = self._places.get(place, 0) + 1
+        self._fresh.clear()
+
+    def top(self) -> Document:
+        """Return the namespace's row of `top`."""
+        self._sum_up()
+        rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP)}
+        for command, (count, micros) in self._totals.items():
+            lock = "writeLock" if command in WRITES else "readLock"
+            for name in ("total", lock, _TOP_FIELD.get(command, "commands")):
+                rows[name][0] += micros
+                rows[name][1] += count
+        return {
+            name: {"time": Int64(micros), "count": Int64(count)}
+            for name, (micros, count) in rows.items()
+        }
+
+    def latencies(self, *, histograms: bool) -> Document:
+        """Return `latencyStats` without its namespace."""
+        self._sum_up()
+        stats: Document = {}
+        for kind in ("reads", "writes", "commands", "transactions"):
+            mine = {name: row for name, row in self._totals.items() if kind_of(name) == kind}
+            row: Document = {
+                "latency": Int64(sum(micros for _, micros in mine.values())),
+                "ops": Int64(sum(count for count, _ in mine.values())),
+                "queryableEncryptionLatencyMicros": Int64(0),
+            }
+            if histograms:
+                buckets: dict[int, int] = {}
+                for (name, bits, upper), count in self._places.items():
+                    if name in mine:
+                        at = bucket_of(bits, upper)
+                        buckets[at] = buckets.get(at, 0) + count
+                row = {
+                    "histogram": [
+                        {"micros": Int64(at), "count": Int64(buckets[at])} for at in sorted(buckets)
+                    ],
+                    **row,
+                }
+            stats[kind] = row
+        return stats

@@ -1,0 +1,478 @@
+"""The replica-set member: a node with a storage engine.
+
+Every command that writes answers only when the log's end, as it stood when the command was
+executed, is committed: success, no-op, error and the answer to a retry alike, so that no
+answer rests on what may be undone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import nullcontext, suppress
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from psdb_base import order
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import PROFILING_MODES, SESSION_IDLE_MINUTES
+from psdb_base.session_id import SessionId
+from psdb_base.shard_versions import Routed
+from psdb_base.values import Document
+from psdb_query.context import CompileContext, Env, make_env
+from psdb_server.arguments.write_concerns import parse_write_concern
+from psdb_server.auth.ownership import roles_of
+from psdb_server.dispatch.command import CommandTable, Reply, Request
+from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.templates import Lane, Precedent
+from psdb_server.node import Node
+from psdb_shardsvr.auth.store import AccountStore
+from psdb_shardsvr.catalog import compatibility
+from psdb_shardsvr.catalog.settings import Settings, default_concern
+from psdb_shardsvr.change_streams.feed import Feed
+from psdb_shardsvr.fast_path import commands as express
+from psdb_shardsvr.fast_path.base import Era
+from psdb_shardsvr.maintenance import status, ttl
+from psdb_shardsvr.maintenance.awake import Awake
+from psdb_shardsvr.maintenance.backups import Backups
+from psdb_shardsvr.maintenance.profiler import Profiler
+from psdb_shardsvr.maintenance.usage import Usage
+from psdb_shardsvr.middleware import MemberSteps
+from psdb_shardsvr.pipelines import spill
+from psdb_shardsvr.replication import periodic_noops
+from psdb_shardsvr.sharding import config_servers, recovery
+from psdb_shardsvr.sharding.primary_only import retrieve_error
+from psdb_shardsvr.sharding.state import ShardingState
+from psdb_shardsvr.transactions import describing
+from psdb_shardsvr.transactions.sessions import Transactions
+from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History
+from psdb_shardsvr.writes.fsync_lock import FsyncLock
+from psdb_shardsvr.writes.validation import Validators
+from psdb_shardsvr.writes.write_timeout import waiting
+from psdb_store.engine import Engine
+from psdb_store.options import StoreOptions
+from psdb_store.records.collection import Collection
+from psdb_store.records.states import Committed, State
+from psdb_wire.connection import Handler
+from psdb_wire.connectors import Peer
+from psdb_world.ports import World
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+T = TypeVar("T")
+_SHARD_IDENTITY: Final = order.key("shardIdentity")
+_LIMITS_SECONDS: Final = 0.1
+"""So often a change that goes on beyond its client's limits is looked at."""
+
+
+class Member(Node):
+    """A member that serves reads and writes from its own engine.
+
+    Attributes:
+        engine: The storage engine of this member's dbpath.
+        change_feed: The log as its change streams read it.
+        store_options: Settings of the engine; change them before `start`.
+        validators: Compiled validators of collections.
+        replica_set: The replication side, None on a standalone.
+        fsync_lock: Holds writes back while `fsync` has locked the member.
+        profiler: What of which database is profiled.
+        backups: Backups under way.
+        settings: What the whole cluster is set to.
+        given_config_host: Where the config server is when that is not stored.
+        connect: Makes the way to another server of the cluster by its `host`.
+        sharding: What it knows as a shard.
+        transactions: Those of the sessions that it serves.
+        history: Keeps old versions while somebody reads them.
+        accounts: Users and roles that it keeps.
+        locks: Of collections and databases that a change of the catalogue works on.
+        ttl_reset: Set when the pause of the TTL monitor is another one.
+
+    """
+
+    role = "mongod"
+    is_config_server = False
+
+    def __init__(
+        self, world: World, table: CommandTable, options: Document, dbpath: str
+    ) -> None:
+        super().__init__(world, table, options)
+        self.dbpath = dbpath
+        self.store_options = StoreOptions()
+        self.validators = Validators(world.log)
+        self.fsync_lock = FsyncLock()
+        profiling: Document = options.get("operationProfiling", {})
+        self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))
+        self.settings = Settings(self)
+        self.accounts: AccountStore = AccountStore(self)
+        self.backups = Backups()
+        self.given_config_host: str | None = None
+        self._identity: tuple[Any, Document] = (None, {})
+        self.connect: Callable[[str], Peer] | None = None
+        self.sharding = ShardingState(self)
+        self.ttl_passes = 0
+        self.ttl_reset = asyncio.Event()
+        self.ttl_deleted = 0
+        self._awake = Awake(world.clock, SESSION_IDLE_MINUTES * 60)
+        self.replica_set: ReplicaSet | None = None
+        name = options.get("replication", {}).get("replSetName")
+        if name:
+            from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+            self.replica_set = ReplicaSet(self, name)
+        self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._changes: list[asyncio.Task[Any]] = []
+        self.engine: Engine
+        self.change_feed: Feed | None = None
+        self.steps = MemberSteps(self)
+        self.transactions = Transactions(self)
+        self.era = Era()
+        self.history = History(self)
+        self.compose(self.steps.road(), self.steps.road_in_transactions())
+
+    def check_database(self, name: str) -> None:
+        """Take the name of a database that is there: earlier versions made some without a name."""
+        if name not in self.engine.catalogue.by_name:
+            super().check_database(name)
+
+    @property
+    def handler(self) -> Handler:
+        """Messages between members, which want no answer, do not go the way of commands."""
+        return super().handler if self.replica_set is None else self.replica_set.transport.handle
+
+    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:
+        """Return what answers requests that have this precedent; see `psdb_shardsvr.fast_path`."""
+        return super().lane(known, routed) or express.open_lane(self, known, routed)
+
+    @property
+    def watches_requests(self) -> bool:
+        """Whether some database is profiled."""
+        return self.profiler.active
+
+    async def start(self) -> None:
+        """Open the engine (recovering from its files) and begin background work."""
+        if self.replica_set is not None:
+            self.store_options = msgspec.structs.replace(self.store_options, alone=False)
+        given = WINDOW in self.options.get("setParameter", {})
+        self.store_options = msgspec.structs.replace(
+            self.store_options, history_ms=self.history.milliseconds if given else 0
+        )
+        self.engine = await Engine.open(
+            self.world, self.dbpath, clock=self.clock, options=self.store_options
+        )
+        self.engine.writer.shard_key = self.sharding.shard_key
+        self.follow_log()
+        spill.sweep(self)
+        if self.replica_set is not None:
+            await self.replica_set.start()
+        else:
+            await self.on_step_up()
+        await super().start()
+        self.spawn(ttl.monitor(self))
+        if self.replica_set is not None:
+            self.spawn(periodic_noops.write(self))
+        recovery.start(self)
+        self.spawn(config_servers.follow(self))
+
+    async def on_step_up(self) -> None:
+        """Write what a primary sees to before it serves: on a standalone at the start."""
+        await compatibility.ensure(self)
+        recovery.take_up(self)
+
+    def on_step_down(self) -> None:
+        """End what only a primary does."""
+        self.transactions.forget_all()
+        self.sharding.reset()
+
+    def follow_log(self) -> None:
+        """Have change streams read the log of the engine that there is now; others end."""
+        if self.change_feed is not None:
+            self.change_feed.close()
+        self.change_feed = Feed(self.engine)
+
+    async def parameter(self, name: str) -> Any:
+        """Return what `getParameter` tells; the version of the data stands in the data."""
+        if name == compatibility.IDENTITY:
+            return {"version": compatibility.version_of(self)}
+        return await super().parameter(name)
+
+    def parameter_changed(self, name: str) -> None:
+        """Keep as much history as was asked for, from now on; wake who waits for a time."""
+        super().parameter_changed(name)
+        if name == ttl.SLEEP:
+            self.ttl_reset.set()
+        if name == WINDOW:
+            history_ms: int = self.parameters[WINDOW] * 1000
+            self.store_options = msgspec.structs.replace(self.store_options, history_ms=history_ms)
+            self.engine.keep_history(history_ms)
+
+    @property
+    def is_primary(self) -> bool:
+        """Whether this member takes writes."""
+        return self.replica_set is None or self.replica_set.is_primary
+
+    def status_sections(self) -> Document:
+        """Sections of `serverStatus` that only a member has."""
+        return status.sections(self)
+
+    @property
+    def shard_name(self) -> str | None:
+        """The shard this member belongs to, None outside a cluster."""
+        return self._stored_identity().get("shardName")
+
+    @property
+    def config_host(self) -> str | None:
+        """Where that cluster's config servers are."""
+        stored: str | None = self._stored_identity().get("configsvrConnectionString")
+        return stored or self.given_config_host
+
+    def _stored_identity(self) -> Document:
+        """Return what `admin.system.version` says of this shard now, on every member of a set."""
+        collection = self.engine.collection("admin", compatibility.COLLECTION)
+        record = None if collection is None else collection.by_id(_SHARD_IDENTITY)
+        if record is not self._identity[0]:
+            self._identity = record, {} if record is None else record.document()
+        return self._identity[1]
+
+    async def reap(self) -> None:
+        """Forget retryable writes of sessions that wrote nothing for thirty minutes."""
+        await super().reap()
+        self.engine.versions.collect(self.world.clock.now_ms())
+        self.history.tidy()
+        for collection in self.engine.catalogue.all():
+            if collection.excerpts is not None:
+                await collection.excerpts.tidy(collection.count)
+        self.backups.expire(self.world.clock.monotonic())
+        horizon_ms = self._awake.horizon_ms()
+        if horizon_ms is None or self.fsync_lock.locks or not self.is_primary:
+            return
+        idle = self.engine.sessions.idle_since(horizon_ms)
+        if idle:
+            await self.catalogue(self.engine.forget_sessions(idle))
+
+    def end_transaction(self, lsid: SessionId) -> None:
+        """End a session's open transaction."""
+        self.transactions.end_session(lsid)
+
+    def idle_session_rows(self) -> list[Document]:
+        """Return the rows of open transactions that wait for their client."""
+        return [describing.idle_row(self, one) for one in self.transactions.idle()]
+
+    async def end_session(self, lsid: SessionId) -> None:
+        """Forget a session, its transaction included."""
+        self.transactions.forget_session(lsid)
+        await super().end_session(lsid)
+
+    async def before_shutdown(self, *, force: bool, timeout_seconds: int) -> None:
+        """Hand leadership over first; 262 when nobody takes it in time and `force` is not set."""
+        if self.replica_set is not None:
+            from psdb_shardsvr.replication import stepdown
+
+            await stepdown.before_shutdown(self.replica_set, timeout_seconds, force=force)
+
+    async def stop(self) -> None:
+        """Hand leadership over, stop serving, write a checkpoint, release the dbpath."""
+        if self.replica_set is not None:
+            await self.replica_set.stop()
+        await super().stop()
+        if self.change_feed is not None:
+            self.change_feed.close()
+        await self.sharding.close()
+        await self.engine.close()
+
+    async def linearize(self) -> None:
+        """Return when what a read showed is committed, and was the latest in the whole set."""
+        await self.engine.committed(self.engine.log_end)
+        if self.replica_set is not None:
+            await self.replica_set.waiters.linearize()
+
+    def check_writable(self) -> None:
+        """Raise 10107 unless this member takes writes; for commands that write in some forms."""
+        if not self.is_primary:
+            raise MongoError(Code.NOT_WRITABLE_PRIMARY, "not primary")
+
+    async def write_through(
+        self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
+    ) -> Reply:
+        """Run what writes within a command that else reads, as a write; see `MemberSteps`."""
+        return await self.steps.write_through(request, run)
+
+    def write_concern(self, request: Request) -> Document:
+        """Return the write concern of a command, the cluster's default where it names none."""
+        concern = request.generic.write_concern
+        if concern or not request.command.write_concern or not self.settings.any_set:
+            return concern
+        return parse_write_concern(default_concern(self.settings, "defaultWriteConcern"))
+
+    def slow_fields(self, op: Operation) -> Document:
+        """Return the plan in a few words, and what it looked at."""
+        if op.execution is None and not (op.by_id or op.counted):
+            return {}
+        from psdb_shardsvr.maintenance import profiler
+
+        fields = profiler.execution_fields(op)
+        return {"planSummary": fields["planSummary"], **profiler.examined_counts(op)}
+
+    def lock_fields(self) -> Document:
+        """Tell of `fsync` with lock."""
+        if not self.fsync_lock.locks:
+            return {}
+        return {
+            "fsyncLock": True,
+            "info": "use db.fsyncUnlock() to terminate the fsync write/snapshot lock",
+        }
+
+    def ended(
+        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+    ) -> None:
+        """Count what an operation did; keep it where its database is profiled."""
+        counters = self.operations.counters
+        if op.returned:
+            counters.documents["returned"] += op.returned
+        if op.execution is not None or op.by_id:
+            keys, docs = op.examined()
+            counters.keys += keys
+            counters.docs += docs
+        collection = self.engine.collection(op.db, op.ns[len(op.db) + 1 :])
+        if collection is not None:
+            if collection.usage is None:
+                collection.usage = Usage()
+            collection.usage.add(op.name, micros)
+        if op.profiled:
+            from psdb_shardsvr.maintenance import profiler
+
+            profiler.record(self, op, micros, raw, error)
+
+    async def catalogue(
+        self, change: Coroutine[Any, Any, T], op: Operation | None = None, *, works: bool = False
+    ) -> T:
+        """Carry a catalogue change through, also when the client that asked for it goes away.
+
+        Args:
+            change: The change. Its time is spent on waiting for commits.
+            op: Whose limits end it while it waits for transactions, and has not begun.
+            works: Unless it does long work, and itself tells when it is `waiting`.
+
+        """
+        task = self.detach(change)
+        task.add_done_callback(retrieve_error)
+        try:
+            with nullcontext() if works else waiting():
+                if op is not None:
+                    await self._carried(task, op)
+                return await asyncio.shield(task)
+        finally:
+            del task  # it keeps its error, whose traceback refers to this frame
+
+    async def _carried(self, change: asyncio.Task[Any], op: Operation) -> None:
+        """Return when a change has ended; give it up while it waits, when its client is at a limit.
+
+        What has begun is carried through.
+        """
+        while not change.done():
+            try:
+                await op.watch(change)
+            except MongoError:
+                if change in self.engine.transactions.waiting:
+                    change.cancel()
+                    await asyncio.gather(change, return_exceptions=True)
+                    raise
+                with suppress(TimeoutError, MongoError):
+                    async with asyncio.timeout(_LIMITS_SECONDS):
+                        await asyncio.shield(change)
+
+    def detach(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run what outlives its client; it ends, at the latest, when the engine steps down."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._changes.append(task)
+        task.add_done_callback(self._changes.remove)
+        return task
+
+    def keep(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run something in the background that ends by itself, or when this member stops."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.append(task)  # type: ignore[arg-type]
+        task.add_done_callback(self._tasks.remove)  # type: ignore[arg-type]
+        return task
+
+    def operation_time(self, op: Operation | None) -> int:
+        """Cluster time of the newest entry in the log, or of what the operation could see of it."""
+        if op is not None and op.committed:
+            return self.engine.versions.committed_at
+        return self.engine.state.last_at
+
+    def collection(self, op: Operation, db: str, name: str) -> Collection | None:
+        """Return the collection that a name means to an operation, None when there is none.
+
+        To the commands of a transaction one that it has made itself is there, also when others
+        have made one of that name meanwhile: then its commit will fail.
+        """
+        found = self.engine.collection(db, name)
+        if op.snapshot is not None:
+            made: Collection | None = op.snapshot.made.get(f"{db}.{name}")
+            if made is not None:
+                return made
+            if found is None:
+                self.engine.transactions.check_name(f"{db}.{name}", op.snapshot.view.at)
+        return found
+
+    def state_of(self, op: Operation, collection: Collection) -> State:
+        """Return the state of a collection that an operation reads.
+
+        What is virtual shows the latest only.
+        """
+        if op.snapshot is not None:
+            self.sharding.versions.check_past(collection, op.snapshot.view.at)
+            state: State = op.snapshot.state(collection)
+            return state
+        if not op.committed or collection.virtual:
+            return collection
+        return Committed(collection, self.engine.versions)
+
+    def describe_role(self, primary: str) -> Document:
+        """Fields of `hello`: a member without a replica-set name is a standalone."""
+        if self.replica_set is None:
+            return {primary: True}
+        from psdb_shardsvr.replication import status
+
+        return status.describe(self.replica_set, primary)
+
+    def default_host(self) -> str:
+        """Return this member's address for `replSetInitiate` without a configuration."""
+        port = self.host.rpartition(":")[2]
+        address = str(self.options.get("net", {}).get("bindIp", "")).split(",")[0].strip()
+        everywhere = ("", "*", "0.0.0.0", "::")  # noqa: S104 -- compared, not bound
+        return f"{address}:{port}" if address not in everywhere else self.host
+
+    def context(
+        self, collation: Document | None = None, let: Document | None = None, *,
+        api_strict: bool = False, scripts: bool = False,
+    ) -> CompileContext:
+        """Make the compile context of one command, with a script engine if it may call one."""
+        from psdb_query.collation.spec import Collation
+
+        return CompileContext(
+            collation=Collation.parse(collation) if collation else None,
+            variables=frozenset(let or ()),
+            random=self.world.random.random,
+            api_strict=api_strict,
+            javascript=self.scripts() if scripts else None,
+        )
+
+    def env(self, let: Document | None = None, op: Operation | None = None) -> Env:
+        """Make the environment of one execution; `let` holds expressions over constants.
+
+        All executions of one operation have the same time.
+        """
+        env = make_env(*self.moment(op), user_roles=roles_of(op))
+        if let:
+            from psdb_query.expressions.variables import evaluate_let
+
+            env.update(evaluate_let(let, self.context(), env))
+        return env
+
+    def internal_operation(self, name: str, db: str) -> Operation:
+        """Begin an operation of the server's own (TTL, index builds)."""
+        return self.operations.begin(None, name, db)

@@ -1,0 +1,158 @@
+"""A pipeline over a collection or view of this member, compiled and ready to run."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.context import Env
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.stages.diagnostics import check_read_concern
+from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.ports import Batch
+from psdb_query.stages.touched import foreign_names
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
+from psdb_server.sessions.cursors import BatchSource
+from psdb_shardsvr.catalog.collections import is_spread, member_of, not_the_views, resolve_view
+from psdb_shardsvr.pipelines.ports import Ports, encode_batches, run_over
+from psdb_shardsvr.planning.indexes import same_collation
+from psdb_shardsvr.reads.metadata import check_distance, no_score, wanted_meta
+from psdb_store.records.collection import Collection
+
+
+class PipelineSource(BatchSource):
+    """A cursor's source over a running pipeline; yields count for the operation that fetches."""
+
+    def __init__(self, ports: Ports, batches: AsyncIterator[Batch]) -> None:
+        super().__init__(encode_batches(ports, batches))
+        self._ports = ports
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` documents."""
+        self._ports.op = op
+        return await super().fetch(op, count)
+
+
+class Aggregation:
+    """A pipeline with its source, compiled and ready to run.
+
+    Args:
+        request: The command, for its database, options and operation.
+        name: The collection or view; None for `{aggregate: 1}`.
+        spec: The pipeline as given.
+        args: Options: collation, let, hint, allowDiskUse.
+
+    """
+
+    def __init__(
+        self, request: Request, name: str | None, spec: list[Any], args: Document
+    ) -> None:
+        member = member_of(request)
+        collection = member.collection(request.op, request.db, name) if name is not None else None
+        collation = args.get("collation")
+        if collection is not None and collection.is_view and not _tells_of_itself(spec):
+            of_view = collection
+            name, prefix, view_collation = resolve_view(member, request.db, of_view)
+            if collation is not None and not same_collation(
+                member.context(collation).collation, member.context(view_collation).collation
+            ):
+                raise not_the_views(of_view)
+            collation = view_collation
+            _check_local(request, of_view, name, prefix, view_collation)
+            _check_joined(request, spec)
+            spec = [*prefix, *spec]
+            collection = member.collection(request.op, request.db, name)
+        else:
+            _check_joined(request, spec)
+            if collation is None and collection is not None:
+                collation = collection.options.get("collation")
+        self.collection = collection
+        self.args = args
+        self.env: Env = member.env(args.get("let"), request.op)
+        context = member.context(
+            collation, args.get("let"), api_strict=request.generic.api_strict, scripts=True
+        )
+        self.pipeline: Pipeline = compile_pipeline(
+            spec, context, database=request.db, collection=name,
+            # What a router sends as a part of its own pipeline was checked there.
+            place="internal" if args.get("fromRouter") else "top",
+        )
+        if request.generic.autocommit is not None:
+            self.pipeline.check_transaction()
+        check_read_concern(spec, request.generic.read_concern.get("level"))
+        if not args.get("fromRouter"):
+            _check_score(self.pipeline)
+        scope = member.sharding.versions.scope(request, name) if name is not None else None
+        self.ports = Ports(
+            member, request.op, request.db, name, scope,
+            validates=not args.get("bypassDocumentValidation", False),
+        )
+
+    def run(self) -> AsyncIterator[Batch]:
+        """Start it."""
+        return run_over(
+            self.ports, self.collection, self.pipeline, self.env, hint=self.args.get("hint"),
+            allow_disk_use=self.args.get(
+                "allowDiskUse", self.ports.member.parameters["allowDiskUseByDefault"]
+            ),
+        )
+
+
+def _check_local(
+    request: Request, view: Collection, name: str, pipeline: list[Any], collation: Any
+) -> None:
+    """Send a router back that reads a view here of collections that are sharded."""
+    if not (request.message.routed or request.generic.routed):
+        return
+    member, db = member_of(request), request.db
+    touched = [(db, name), *foreign_names(pipeline, db)]
+    if not any(is_spread(member, *pair) for pair in touched):
+        return
+    resolved: Document = {"ns": f"{db}.{name}", "pipeline": pipeline}
+    if collation is not None:
+        resolved["collation"] = collation
+    raise MongoError(
+        Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD,
+        f"Command on view must be executed by a router: {view.ns}",
+        extra={"resolvedView": resolved},
+    )
+
+
+def _check_score(pipeline: Pipeline) -> None:
+    """Refuse to tell of scores, distances and sort keys where nothing before gives them."""
+    if "$meta" not in repr(pipeline.spec) or pipeline.source_stage is not None:
+        return
+    wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
+    match = pipeline.leading().match
+    if "$_internalUnwrapScore" in names:
+        wanted -= {"score", "scoreDetails"}
+    if wanted & {"score", "scoreDetails", "textScore"} and (match is None or not match.is_text):
+        raise no_score()
+    if "$geoNear" not in names:
+        check_distance(wanted)
+    if "sortKey" in wanted and "$sort" not in names:
+        raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
+
+
+def _check_joined(request: Request, spec: list[Any]) -> None:
+    """Send a router back that does not know what a view stands on that its pipeline reads."""
+    names = foreign_names(spec, request.db)
+    if not names or not (request.message.routed or request.generic.routed):
+        return
+    member = member_of(request)
+    for db, name in names:
+        collection = member.engine.collection(db, name)
+        if collection is not None and collection.is_view and is_spread(member, db, name):
+            raise MongoError(
+                Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD,
+                f"Command on view must be executed by a router: {db}.{name}",
+                extra={"joinedView": f"{db}.{name}"},
+            )
+
+
+def _tells_of_itself(spec: list[Any]) -> bool:
+    """Tell whether a pipeline is about a view itself, not about its documents."""
+    return bool(spec) and type(spec[0]) is dict and "$collStats" in spec[0]

@@ -1,0 +1,288 @@
+"""What `$out` and `$merge` write.
+
+`$out` fills a collection of its own and puts it in the target's place at the end, so that
+readers see the old documents or the new ones. `$merge` writes document by document.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Any, Final
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.context import CompileContext, Env
+from psdb_query.filters import compile_filter
+from psdb_query.stages.output import MergeKey, MergeStatement, MergeTarget, OutTarget, not_updated
+from psdb_query.stages.ports import Batch
+from psdb_query.updates import Update, compile_update
+from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
+from psdb_shardsvr.catalog.collections import (
+    check_database_case,
+    collection_for_write,
+    create_collection,
+    not_on_view,
+    ready,
+)
+from psdb_shardsvr.catalog.option_fields import TIME_SERIES
+from psdb_shardsvr.catalog.timeseries import check_measurement, time_series_options
+from psdb_shardsvr.outcomes import Outcomes
+from psdb_shardsvr.planning import Query, plan_query
+from psdb_shardsvr.planning.indexes import same_collation
+from psdb_shardsvr.transactions.waiting import ended
+from psdb_shardsvr.writes import documents
+from psdb_store.indexes.index import IdIndex
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+from psdb_store.transactions.write_intents import ClaimedError
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.operations import Operation
+    from psdb_shardsvr.member import Member
+    from psdb_shardsvr.pipelines.ports import Ports
+
+UNIT_DOCUMENTS: Final = 256
+
+
+def _check_target(member: Member, db: str, name: str) -> Collection | None:
+    """Return the target when it is there; refuse views."""
+    check_new_collection_name(db, name)
+    collection = member.engine.collection(db, name)
+    if collection is not None and collection.is_view:
+        raise not_on_view(collection)
+    return collection
+
+
+async def out(ports: Ports, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
+    """Replace the target by the documents of a pipeline."""
+    member = ports.member
+    there = member.engine.collection(target.database, target.collection)
+    if target.time_series is not None and there is not None and not there.is_timeseries:
+        raise MongoError(
+            7268700,
+            "Cannot create a time-series collection from a non time-series collection or view.",
+        )
+    old = _check_target(member, target.database, target.collection)
+    if old is not None and old.is_capped:
+        raise MongoError(17152, f"namespace '{old.ns}' is capped so it can't be used for $out")
+    name = f"{OUT_PREFIX}{member.world.random.uuid().hex()}"
+    env = member.env()
+    options = dict(old.options) if old is not None else {}
+    if target.time_series is not None:
+        options = _time_series(old, target.time_series)
+    check_database_case(member, target.database)
+    made = await create_collection(member, target.database, name, options)
+    try:
+        if old is not None:
+            for index in list(old.indexes.values()):
+                if index.name not in made.indexes:
+                    await member.catalogue(member.engine.create_index(made, index.spec))
+        async for batch in batches:
+            await _fill(ports, made, batch, env)
+        await member.catalogue(
+            member.engine.rename_collection(
+                made, target.database, target.collection, drop_target=True
+            )
+        )
+    except BaseException:
+        if member.engine.collection(target.database, name) is made:
+            await member.catalogue(member.engine.drop_collection(made))
+        raise
+
+
+def _time_series(old: Collection | None, spec: Document) -> Document:
+    """Return the options of the time-series collection that `$out` writes."""
+    wanted = time_series_options(TIME_SERIES(spec, "$out.timeseries"))
+    if old is None:
+        return {"timeseries": wanted}
+    if old.options["timeseries"] != wanted:
+        raise MongoError(
+            7406103,
+            "Time-series options provided must match the existing time-series collection, "
+            f"namespace '{old.ns}'",
+        )
+    return dict(old.options)
+
+
+async def _fill(ports: Ports, collection: Collection, batch: Batch, env: Env) -> None:
+    member = ports.member
+    for start in range(0, len(batch), UNIT_DOCUMENTS):
+        await member.engine.room()
+        unit = ports.writer.unit()
+        try:
+            for document in batch[start : start + UNIT_DOCUMENTS]:
+                raw, whole = documents.prepare_insert(member, bson_codec.encode(document))
+                if collection.is_timeseries:
+                    check_measurement(collection, whole)
+                if ports.validates:
+                    member.validators.check(collection, whole, env)
+                unit.insert(collection, raw, whole)
+        finally:
+            ports.writer.commit(unit)
+        await ports.checkpoint(UNIT_DOCUMENTS)
+
+
+def merge_key(ports: Ports, target: MergeTarget) -> MergeKey:
+    """Find by what documents are the same; there has to be a unique index for it."""
+    collection = _check_target(ports.member, target.database, target.collection)
+    if collection is not None and collection.is_timeseries:
+        raise not_on_view(collection)
+    if target.on is None or (target.on == ("_id",) and collection is None):
+        return MergeKey()
+    for index in [] if collection is None else collection.indexes.values():
+        unique = index.unique or isinstance(index, IdIndex)
+        if (
+            unique and sorted(index.key_pattern) == sorted(target.on) and index.partial is None
+            and same_collation(index.collation, target.collation)
+        ):
+            return MergeKey(target.on, index.sparse)
+    if collection is not None and collection.is_clustered and target.on == ("_id",):
+        return MergeKey()
+    raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
+
+
+async def merge(
+    ports: Ports, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
+) -> MongoError | None:
+    """Write a batch into the target as `$merge` says; return the first error of a statement."""
+    member = ports.member
+    failed: MongoError | None = None
+    for statement in target.statements(batch, env, key):
+        await member.engine.room()
+        merging = _Merge(ports, statement, env, target)
+        collection = await _merged_into(member, target, statement)
+        try:
+            while not await merging.attempt(ports.op, collection):
+                collection = await _merged_into(member, target, statement)
+        except MongoError as error:
+            failed = failed or error
+        await ports.checkpoint(1)
+    return failed
+
+
+async def _merged_into(
+    member: Member, target: MergeTarget, statement: MergeStatement
+) -> Collection | None:
+    """Return the target as it is now, made if the statement may insert."""
+    if statement.upsert or statement.kind == "insert":
+        return await collection_for_write(member, target.database, target.collection)
+    collection = await ready(member, target.database, target.collection)
+    _check_target(member, target.database, target.collection)
+    return collection
+
+
+class _Merge:
+    """One statement of a `$merge`, carried out without an await."""
+
+    def __init__(
+        self, ports: Ports, statement: MergeStatement, env: Env, target: MergeTarget
+    ) -> None:
+        self.member = ports.member
+        self.writer = ports.writer
+        self.collection: Collection | None = None
+        self.statement = statement
+        self.env = env
+        self.collation = target.collation
+        self.validates = ports.validates
+        self._outcomes: Outcomes | None = None
+        self._found: list[Record] = []
+
+    async def attempt(self, op: Operation, collection: Collection | None) -> bool:
+        """Carry it out; False when it waited for something instead, and has to be tried again.
+
+        That is the outcome, where it takes long to work out, or the end of a transaction.
+        """
+        try:
+            if self.run(collection):
+                return True
+        except ClaimedError as claimed:
+            await ended(op, claimed)
+            return False
+        assert self._outcomes is not None
+        await self._outcomes.prepare(op, self._found)
+        return False
+
+    def run(self, collection: Collection | None) -> bool:
+        """Carry it out; False when the outcome has to be prepared before."""
+        self.collection = collection
+        statement = self.statement
+        if statement.kind == "insert":
+            self._insert(*documents.prepare_insert(
+                self.member, bson_codec.encode(statement.document)
+            ))
+            return True
+        record = None if self.collection is None else self._find(self.collection)
+        if record is not None:
+            return self._update(record)
+        if statement.must_match:
+            raise MongoError(
+                Code.MERGE_STAGE_NO_MATCHING_DOCUMENT,
+                "$merge could not find a matching document in the target collection for at least "
+                "one document in the source collection",
+            )
+        if statement.upsert:
+            made = self._compiled(self._context()).upsert(
+                statement.filter, self.env, self.member.world.random.object_id
+            )
+            self._insert(*documents.prepare_update(made), upsert=True)
+        return True
+
+    def _context(self) -> CompileContext:
+        collation = self.collation
+        return self.member.context(
+            None if collation is None else collation.document(), scripts=True
+        )
+
+    def _compiled(self, context: CompileContext) -> Update:
+        statement = self.statement
+        spec = filled_update(
+            {"u": statement.update, "c": statement.constants, "upsertSupplied": statement.supplied},
+            {}, self.member.clock,
+        )
+        return compile_update(
+            spec["u"], context, constants=spec["c"], upsert_supplied=statement.supplied
+        )
+
+    def _find(self, collection: Collection) -> Any:
+        chosen = compile_filter(self.statement.filter, self._context())
+        execution = plan_query(
+            Query(collection, chosen, self.env, limit=1, collation=self.collation)
+        ).open()
+        while not execution.done:
+            for record in execution.next_batch(1):
+                return record
+        return None
+
+    def _insert(self, raw: bytes, document: Document, *, upsert: bool = False) -> None:
+        assert self.collection is not None
+        if self.validates:
+            self.member.validators.check(self.collection, document, self.env)
+        with self.writer.unit() as unit:
+            unit.insert(self.collection, raw, document, upsert=upsert)
+            self.writer.commit(unit)
+
+    def _update(self, record: Record) -> bool:
+        assert self.collection is not None
+        try:
+            if self._outcomes is None:
+                context = self._context()
+                self._outcomes = Outcomes(self._compiled(context), context, self.env)
+            if self._outcomes.lacks(record):
+                self._found = [record]
+                return False
+            old, new = self._outcomes.take(record)
+            if new is old:
+                return True
+            raw, new = documents.prepare_update(new)
+        except MongoError as error:
+            raise not_updated(error) from error
+        if raw == record.raw:
+            return True
+        if self.validates:
+            self.member.validators.check(self.collection, new, self.env, old)
+        with self.writer.unit() as unit:
+            unit.update(self.collection, record, raw, new, old, kind=self._outcomes.kind)
+            self.writer.commit(unit)
+        return True

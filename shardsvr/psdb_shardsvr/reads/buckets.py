@@ -1,0 +1,197 @@
+"""Time-series collections in MongoDB's buckets, for `mongodump` and `mongorestore`.
+
+PSDB keeps measurements without buckets (decision 0014). Who reads all of `system.buckets.NAME` gets
+them packed into buckets on the way, and a bucket that is inserted there is taken apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.objectid import ObjectId
+
+from psdb_base import bson_codec, order
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import MISSING, Document
+from psdb_server.arguments.namespaces import BUCKETS
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_store.records.collection import Collection
+
+COUNT_MAX: Final = 1000
+"""Measurements of one bucket (MongoDB's timeseriesBucketMaxCount)."""
+BYTES_MAX: Final = 125 * 1024
+OPEN_MAX: Final = 100
+"""Buckets that are filled at once, one for each metadata."""
+_VERSION: Final = 1
+_READS_ALL: Final = frozenset({
+    "$clusterTime", "$db", "$readPreference", "apiVersion", "batchSize", "count", "filter", "find",
+    "lsid", "maxTimeMS", "noCursorTimeout", "query", "readConcern", "shardVersion",
+})
+
+
+def behind(request: Request) -> Collection | None:
+    """Return the time-series collection whose buckets a command is about, if it is about any.
+
+    A read of some buckets only is left to be refused.
+    """
+    name = request.target
+    if type(name) is not str or not name.startswith(BUCKETS):
+        return None
+    found = member_of(request).collection(
+        request.op, request.db, name.removeprefix(BUCKETS)
+    )
+    if found is None or not found.is_timeseries:
+        return None
+    args = request.args
+    some = args.get("filter") or args.get("query")
+    if request.command.name != "insert" and (some or not _READS_ALL.issuperset(args)):
+        return None
+    return found
+
+
+class BucketSource:
+    """A cursor's source that packs what another one gives.
+
+    Args:
+        source: Gives all measurements.
+        options: The collection's option `timeseries`.
+
+    """
+
+    def __init__(self, source: Any, options: Document) -> None:
+        self._source = source
+        self._packer = Packer(options)
+        self._ready: list[bytes] = []
+
+    @property
+    def exhausted(self) -> bool:
+        """Whether nothing more comes."""
+        return bool(self._source.exhausted) and not self._ready
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` buckets; some as soon as there are any."""
+        while not self._ready and not self._source.exhausted:
+            raws = await self._source.fetch(op, COUNT_MAX)
+            full = self._packer.add(map(bson_codec.decode, raws))
+            if self._source.exhausted:
+                full += self._packer.rest()
+            self._ready = [bson_codec.encode(bucket) for bucket in full]
+        wanted = count or len(self._ready)
+        result, self._ready = self._ready[:wanted], self._ready[wanted:]
+        return result
+
+    async def close(self) -> None:
+        """Give up the measurements."""
+        self._ready = []
+        await self._source.close()
+
+
+class Packer:
+    """Puts measurements into buckets: one metadata each, and no longer than their span.
+
+    Args:
+        options: The collection's option `timeseries`.
+
+    """
+
+    def __init__(self, options: Document) -> None:
+        self._time = options["timeField"]
+        self._meta = options.get("metaField")
+        self._span_ms = 1000 * options["bucketMaxSpanSeconds"]
+        self._open: dict[tuple[bytes, int], list[Document]] = {}
+        self._bytes: dict[tuple[bytes, int], int] = {}
+        self._made = 0
+
+    def add(self, measurements: Iterable[Document]) -> list[Document]:
+        """Take measurements; return the buckets that are full now."""
+        full = []
+        for one in measurements:
+            meta = one.get(self._meta, MISSING) if self._meta else MISSING
+            known = b"" if meta is MISSING else bson_codec.encode({"": meta})
+            key = known, int(one[self._time]) // self._span_ms
+            self._open.setdefault(key, []).append(one)
+            size = self._bytes.get(key, 0) + len(bson_codec.encode(one))
+            self._bytes[key] = size
+            if len(self._open[key]) == COUNT_MAX or size > BYTES_MAX:
+                full.append(self._close(key))
+            elif len(self._open) > OPEN_MAX:
+                full.append(self._close(next(iter(self._open))))
+        return full
+
+    def rest(self) -> list[Document]:
+        """Return the buckets that are not full."""
+        return [self._close(key) for key in list(self._open)]
+
+    def _close(self, key: tuple[bytes, int]) -> Document:
+        rows = self._open.pop(key)
+        del self._bytes[key]
+        self._made += 1
+        columns: dict[str, Document] = {}
+        low: Document = {}
+        high: Document = {}
+        for number, row in enumerate(rows):
+            for name, value in row.items():
+                if name != self._meta:
+                    columns.setdefault(name, {})[str(number)] = value
+                    low[name] = _extreme(low.get(name, MISSING), value, -1)
+                    high[name] = _extreme(high.get(name, MISSING), value, 1)
+        first_ms = int(low[self._time]) // 60_000 * 60_000
+        low[self._time] = DatetimeMS(first_ms)
+        mark = (first_ms // 1000 & 0xFFFFFFFF).to_bytes(4, "big") + self._made.to_bytes(8, "big")
+        bucket: Document = {
+            "_id": ObjectId(mark), "control": {"version": _VERSION, "min": low, "max": high},
+        }
+        if self._meta and self._meta in rows[0]:
+            bucket["meta"] = rows[0][self._meta]
+        return {**bucket, "data": columns}
+
+
+def _extreme(known: Any, value: Any, sign: int) -> Any:
+    """Return the lower or higher of two values; documents and arrays are compared part by part."""
+    if known is MISSING:
+        return value
+    if type(known) is dict and type(value) is dict:
+        return {
+            name: _extreme(known.get(name, MISSING), value[name], sign) if name in value
+            else known[name]
+            for name in {**known, **value}
+        }
+    if type(known) is list and type(value) is list:
+        longer = known if len(known) > len(value) else value
+        both = [_extreme(a, b, sign) for a, b in zip(known, value, strict=False)]
+        return both + longer[len(both) :]
+    return value if order.compare(value, known) * sign > 0 else known
+
+
+def unpacked(raw: bytes, options: Document) -> list[bytes]:
+    """Return the measurements of a bucket.
+
+    Raises:
+        MongoError: It is none, or it is compressed.
+
+    """
+    bucket = bson_codec.decode(raw)
+    control, columns = bucket.get("control"), bucket.get("data")
+    if type(control) is not dict or type(columns) is not dict:
+        raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
+    if control.get("version") != _VERSION:
+        raise MongoError(
+            Code.COMMAND_NOT_SUPPORTED,
+            "PSDB reads no compressed buckets yet: export the measurements themselves",
+        )
+    times = columns.get(options["timeField"])
+    if type(times) is not dict or any(type(column) is not dict for column in columns.values()):
+        raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
+    meta = options.get("metaField")
+    shared = {meta: bucket["meta"]} if meta and "meta" in bucket else {}
+    return [
+        bson_codec.encode({
+            options["timeField"]: times[number], **shared,
+            **{name: column[number] for name, column in columns.items() if number in column},
+        })
+        for number in times
+    ]

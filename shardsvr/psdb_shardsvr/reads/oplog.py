@@ -1,0 +1,221 @@
+"""Reading `local.oplog.rs`: the log's committed entries, in MongoDB's shape.
+
+Reads in the order of the log, to which `{ts: 1}` and `{$natural: 1}` are the same, hold a slice of
+it at a time and begin where the filter's `ts` lets them. All others are pipelines over such a read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.int64 import Int64
+from bson.timestamp import Timestamp
+
+from psdb_base import bson_codec
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_query.context import Env
+from psdb_query.filters import Filter
+from psdb_query.projection import Projection
+from psdb_query.stages.ports import Batch
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.replication.oplog_entries import documents_of
+from psdb_world.hybrid_clock import number_of
+
+if TYPE_CHECKING:
+    from psdb_store.engine import Engine
+
+_SLICE: Final = 256
+_SLICE_SECONDS: Final = 0.5
+"""A waiting getMore looks this often whether it was killed or lost its client."""
+_LAST: Final = (1 << 64) - 1
+_ORDERS: Final = ({"$natural": 1}, {"ts": 1}, {"$natural": -1}, {"ts": -1})
+
+
+class LogScan:
+    """Goes through the oplog's documents between two times.
+
+    Attributes:
+        done: There is nothing more between them.
+
+    """
+
+    def __init__(
+        self, engine: Engine, chosen: Any, *, backwards: bool = False, tails: bool = False
+    ) -> None:
+        """Begin.
+
+        Args:
+            engine: Has the log.
+            chosen: The filter as it was given, for its bounds on `ts`.
+            backwards: The newest first.
+            tails: It is not done where the log ends for the moment.
+
+        """
+        self._ends = not tails
+        self._engine = engine
+        self._low, self._high = _bounds(chosen, 0, _LAST)
+        self._backwards = backwards
+        self._at: int | None = None
+        self.done = False
+
+    @property
+    def at_end(self) -> bool:
+        """Whether nothing that is committed is left, forwards."""
+        return self._at is not None and self._at >= self._engine.commit_index
+
+    async def next(self) -> list[Document]:
+        """Return the next documents, none where there are none yet.
+
+        Raises:
+            MongoError: 136 when the log does not reach back to where it was.
+
+        """
+        engine = self._engine
+        if self._at is None:
+            self._at = await self._begin()
+        first, end = engine.journal.first_index, engine.commit_index
+        if self._backwards:
+            after = max(first - 1, self._at - _SLICE)
+            entries = await engine.log_reader.read(after, self._at - after) if self._at else []
+            self._at = after
+            self.done = after < first or not entries
+        else:
+            entries = await engine.log_reader.read(self._at, _SLICE) if self._at < end else []
+            self._at += len(entries)
+            self.done = self._ends and self._at >= end
+        shown = [document for entry in entries for document in documents_of(entry)]
+        times = [number_of(document["ts"]) for document in shown]
+        if times and (times[0] <= self._low if self._backwards else times[-1] >= self._high):
+            self.done = True
+        found = [
+            document for document, time in zip(shown, times, strict=True)
+            if self._low <= time <= self._high
+        ]
+        return found[::-1] if self._backwards else found
+
+    async def _begin(self) -> int:
+        """Return the index behind which (or up to which, backwards) it looks."""
+        engine = self._engine
+        first = engine.journal.first_index
+        if not self._backwards:
+            # The entry before may have several documents, whose times go on behind its own.
+            return max(first - 1, await engine.log_reader.index_before(self._low) - 1)
+        if self._high == _LAST:
+            return engine.commit_index
+        return await engine.log_reader.index_before(self._high + 1)
+
+
+class OplogSource:
+    """A cursor's source over the oplog, in its order or backwards.
+
+    Attributes:
+        exhausted: It gives nothing more.
+
+    """
+
+    def __init__(
+        self, scan: LogScan, engine: Engine, chosen: Filter, env: Env,
+        projection: Projection | None, args: Document,
+    ) -> None:
+        self._scan = scan
+        self._engine = engine
+        self._filter = chosen
+        self._env = env
+        self._projection = projection
+        self._skip: int = args.get("skip", 0)
+        self._left: int | None = args.get("limit") or None
+        self._shows_number: bool = args.get("showRecordId", False)
+        self._tails: bool = args.get("tailable", False)
+        self._held: deque[bytes] = deque()
+        self.exhausted = False
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` documents; none when there are none yet."""
+        wanted = min(count or _SLICE, _SLICE if self._left is None else self._left)
+        held = self._held
+        while not held and not self._scan.done and not (self._tails and self._scan.at_end):
+            documents = await self._scan.next()
+            held.extend([
+                self._shown(document) for document in documents
+                if self._filter.matches(document, self._env)
+            ])
+            while self._skip and held:
+                held.popleft()
+                self._skip -= 1
+            await op.checkpoint(_SLICE)
+        found = [held.popleft() for _ in range(min(wanted, len(held)))]
+        if self._left is not None:
+            self._left -= len(found)
+        self.exhausted = self._left == 0 or (not held and (self._scan.done or not self._tails))
+        return found
+
+    def _shown(self, document: Document) -> bytes:
+        number = number_of(document["ts"])
+        if self._projection is not None:
+            document = self._projection.apply(document, self._env)
+        if self._shows_number:
+            document = {**document, "$recordId": Int64(number)}
+        return bson_codec.encode(document)
+
+    async def wait(self, op: Operation, milliseconds: int) -> bool:
+        """Return True when more was committed, False after the time or at the end."""
+        engine, clock = self._engine, self._engine.world.clock
+        deadline = clock.monotonic() + milliseconds / 1000
+        while not self.exhausted and self._scan.at_end:
+            left = deadline - clock.monotonic()
+            if left <= 0:
+                return False
+            try:
+                async with asyncio.timeout(min(left, _SLICE_SECONDS)):
+                    await engine.committed(engine.commit_index + 1)
+            except TimeoutError:
+                pass
+            except MongoError:  # leadership was lost, which is nothing to a reader
+                if engine.writer.failure is not None:
+                    raise
+            op.check()
+        return not self.exhausted
+
+    async def close(self) -> None:
+        """Give nothing more."""
+        self.exhausted = True
+        self._held.clear()
+
+
+def direction_of(args: Document) -> int:
+    """Return 1 for a find in the oplog's order, -1 backwards, 0 for one in another order."""
+    if args.get("min") or args.get("max") or args.get("returnKey"):
+        return 0
+    order = args.get("sort") or args.get("hint") or _ORDERS[0]
+    return 0 if order not in _ORDERS else next(iter(order.values()))
+
+
+async def batches(engine: Engine, chosen: Any) -> AsyncIterator[Batch]:
+    """Yield the oplog's documents up to what is committed now, for a pipeline."""
+    scan = LogScan(engine, chosen)
+    while not scan.done:
+        yield await scan.next()
+
+
+def _bounds(chosen: Any, low: int, high: int) -> tuple[int, int]:
+    """Return the times that a filter allows, as numbers."""
+    if type(chosen) is not dict:
+        return low, high
+    for part in chosen.get("$and", ()) if type(chosen.get("$and")) is list else ():
+        low, high = _bounds(part, low, high)
+    wanted = chosen.get("ts")
+    if type(wanted) is Timestamp:
+        wanted = {"$eq": wanted}
+    for name, value in wanted.items() if type(wanted) is dict else ():
+        if type(value) is not Timestamp:
+            continue
+        time = number_of(value)
+        if name in ("$eq", "$gt", "$gte"):
+            low = max(low, time + (name == "$gt"))
+        if name in ("$eq", "$lt", "$lte"):
+            high = min(high, time - (name == "$lt"))
+    return low, high

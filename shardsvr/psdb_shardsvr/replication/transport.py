@@ -1,0 +1,204 @@
+"""Raft's messages between members: whom they reach, how they look, and what is done with them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.timestamp import Timestamp
+
+from psdb_base.addresses import split_address
+from psdb_base.bson_codec import decode, encode
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_raft.messages import Append, Heartbeat, HeartbeatResponse, Message, from_fields, to_fields
+from psdb_server.arguments.fields import CHECKS
+from psdb_server.dispatch import templates
+from psdb_shardsvr.replication import log_format
+from psdb_shardsvr.replication.links import Parts, Peers, with_binary
+from psdb_wire.connection import Connection, Result
+from psdb_wire.frames import MORE_TO_COME, build_op_msg
+from psdb_wire.frames import Message as WireMessage
+from psdb_wire.handshake import as_server
+from psdb_wire.states import Peer
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+_RAFT_FIELD: Final = b"\x10_replSetRaft\0"
+
+
+class Transport:
+    """Takes messages from the other members to this one's core, and its own to them.
+
+    There is a link to each member of the configuration, and to each other one that has written: a
+    new member hears of its leader before it has a configuration.
+
+    Attributes:
+        peers: Links and request channels by address.
+
+    """
+
+    def __init__(self, replica_set: ReplicaSet) -> None:
+        self._set = replica_set
+        self.peers = Peers(replica_set.member.world, self._on_down)
+        self._addresses: dict[str, str] = {}
+        self._last_lines: tuple[list[bytes], bytes] = ([], b"")
+
+    def handle(
+        self, connection: Connection, wire_message: WireMessage
+    ) -> Awaitable[Result] | Result:
+        """Answer a message over a socket: those of the core at once, all else as a command.
+
+        A set exchanges many times more of them than clients send commands. They want no answer,
+        take no time and are listed nowhere; only a fail point has them go the way of commands.
+        """
+        member = self._set.member
+        if (
+            not wire_message.flags & MORE_TO_COME
+            or not wire_message.body.startswith(_RAFT_FIELD, 4)
+        ):
+            return templates.handle(member, connection, wire_message)
+        if connection.kind is Peer.UNKNOWN and not member.world.cluster_keys:
+            # The thread by which a member of an earlier release shows that it lives greets nobody.
+            connection.greeted(Peer.SERVER)
+        if connection.kind is not Peer.SERVER or member.fail_points.active:
+            return member.handle(connection, wire_message)
+        try:
+            self.take(decode(wire_message.body))
+        except Exception as error:  # noqa: BLE001 -- as for commands; this says so in the log
+            member.error_message(error, wire_message)
+        return None
+
+    def take(self, body: Document) -> None:
+        """Take in a message of the core that names its sender's address."""
+        self.receive(body, CHECKS["string"](body.get("host"), "_replSetRaft.host"))
+
+    def receive(self, body: Document, sender: str) -> None:
+        """Take in a message of another member's core."""
+        try:
+            lines = bytes(body["e"]).split(b"\n") if "e" in body else None
+            message = from_fields(body["m"], lines)
+            time = body.get("time")
+        except (KeyError, TypeError, ValueError, AssertionError) as error:
+            raise MongoError(Code.FAILED_TO_PARSE, f"not a message of a member: {error}") from None
+        replica_set, member = self._set, self._set.member
+        if body.get("set") != replica_set.name or message.to != member.engine.member.id:
+            return
+        driver = replica_set.driver
+        if driver is None:
+            if replica_set.change_in_progress or member.engine.log_end:
+                return  # its data are of no set: they cannot become those of this one
+            driver = replica_set.run(message.group)
+        if message.group != driver.core.group:
+            return
+        if type(time) is Timestamp:
+            member.clock.observe(time)
+        if lines and member.fail_points.fire("stopReplProducer") is not None:
+            return  # as if it were lost; who leads is heard all the same
+        if message.sender not in self._addresses and not self._is_configured(message.sender):
+            self._addresses[message.sender] = sender
+            self.keep_links()
+        driver.step(message)
+
+    def _is_configured(self, member_id: str) -> bool:
+        """Tell whether the configuration has the address of a member."""
+        config = self._set.config
+        return config is not None and config.by_member_id(member_id) is not None
+
+    def send(self, message: Message, lines: list[bytes]) -> None:
+        """Send a message of this member's core, with the lines that it brings."""
+        host = self.address(message.to)
+        if host is None:
+            return
+        if lines and not log_format.understands(self._set, host, lines):
+            return
+        document = self._envelope(message)
+        if lines:
+            body = with_binary(document, "e", self._joined(lines))
+        else:
+            body = encode(document)
+        sent = self.peers.send(host, body)
+        driver = self._set.driver
+        if not sent and type(message) is Append and driver is not None:
+            asyncio.get_running_loop().call_soon(driver.unreachable, message.to)
+
+    def update_liveness(self) -> None:
+        """Say what goes out beside what this member's loop sends: it leads, or follows, and lives.
+
+        Both messages promise nothing: a heartbeat that commits nothing, the answer to none. So
+        they may be sent without asking the loop, whose turns with documents of 16 MB, on a machine
+        that has other things to do, leave it no time for heartbeats for longer than an election
+        takes. What they say ends with the leadership, or with the belief in the leader.
+        """
+        liveness, driver = self._set.member.world.liveness, self._set.driver
+        if liveness is None or driver is None:
+            return
+        core = driver.core
+        found: dict[tuple[str, int], bytes] = {}
+        for to in core.progress if core.is_leader else [core.leader]:
+            host = None if to is None else self.address(to)
+            if to is None or host is None:
+                continue
+            head: dict[str, Any] = {
+                "group": core.group, "sender": core.id, "to": to, "term": core.term,
+            }
+            message: Message = (
+                Heartbeat(**head, commit=0, round=0) if core.is_leader
+                else HeartbeatResponse(**head, round=0)
+            )
+            body = encode(self._envelope(message))
+            found[split_address(host)] = build_op_msg(0, 0, body, flags=MORE_TO_COME)
+        liveness.send(found, as_server(self._set.member.world))
+
+    def _envelope(self, message: Message) -> Document:
+        return {
+            "_replSetRaft": 1, "set": self._set.name, "host": self._set.own_host,
+            "time": self._set.member.clock.now, "m": to_fields(message), "$db": "admin",
+        }
+
+    def _joined(self, lines: list[bytes]) -> bytes:
+        """Join lines; all followers mostly get the same ones."""
+        if lines != self._last_lines[0]:
+            self._last_lines = lines, b"\n".join(lines)
+        return self._last_lines[1]
+
+    def address(self, member_id: str) -> str | None:
+        """Return the address of a member, None when it is not known."""
+        config = self._set.config
+        row = None if config is None else config.by_member_id(member_id)
+        return self._addresses.get(member_id) if row is None else row.host
+
+    def keep_links(self) -> None:
+        """Have links to the members of the configuration, and to who else has written."""
+        hosts: dict[str, None] = {}
+        own_id, config = self._set.member.engine.member.id, self._set.config
+        if config is not None:
+            for row in config.members:
+                if row.member_id != own_id:
+                    hosts[row.host] = None
+                    self._addresses.pop(row.member_id, None)
+        for host in self._addresses.values():
+            hosts[host] = None
+        hosts.pop(self._set.own_host, None)
+        self.peers.keep(list(hosts))
+
+    def _on_down(self, host: str) -> None:
+        """Stand for election at once when it is the leader that cannot be reached any more."""
+        driver, config = self._set.driver, self._set.config
+        if driver is None:
+            return
+        leader = driver.core.leader
+        if leader is not None and self.address(leader) == host:
+            driver.core.campaign_now()
+        elif config is not None and (row := config.by_host(host)) is not None:
+            driver.core.gone(row.member_id)
+            driver.schedule()
+
+
+def parts_of(connection: Connection) -> Parts:
+    """Return what puts together the messages that come in parts on a connection."""
+    parts: Parts = connection.state.setdefault("replicationParts", Parts())
+    return parts
+

@@ -1,0 +1,141 @@
+"""Who waits for the replica set: for a cluster time, for a write concern, for its leadership."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import shutting_down
+from psdb_shardsvr.replication import write_concern as concerns
+from psdb_shardsvr.replication.config import MemberConfig
+from psdb_shardsvr.replication.states import stepped_down
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+
+class ReplicationWaiters:
+    """Everybody waits for `progress` and looks again: whatever moves, `wake` is called."""
+
+    def __init__(self, replica_set: ReplicaSet) -> None:
+        self._set = replica_set
+        self._waiting: list[asyncio.Future[None]] = []
+        self._asking: dict[str, asyncio.Future[Document]] = {}
+
+    def wake(self) -> None:
+        """Have everybody look again."""
+        waiting, self._waiting = self._waiting, []
+        for waiter in waiting:
+            if not waiter.done():
+                waiter.set_result(None)
+
+    async def progress(self) -> None:
+        """Return when something moved: commit index, a peer's position, the role."""
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append(waiter)
+        await waiter
+
+    async def wait_for_time(
+        self, request: Request, after: Timestamp, *, committed: bool = False
+    ) -> None:
+        """Return when this member has applied everything up to a cluster time, or committed it.
+
+        A primary moves its log there; a secondary waits, and asks its primary to do so.
+        """
+        asked = 0.0
+        while True:
+            engine = self._set.member.engine  # a snapshot brings another
+            reached = engine.state.last_time >= after
+            if not reached and self._set.is_primary:
+                engine.writer.append_noop()
+                reached = True
+            if reached and (not committed or engine.versions.committed_time >= after):
+                return
+            now = self._set.member.world.clock.monotonic()
+            leader = self._set.leader
+            if not reached and leader is not None and now - asked > 1.0:
+                asked = now
+                self._ask_for_time(leader.host, after)
+            try:
+                async with asyncio.timeout(0.5):
+                    await self.progress()
+            except TimeoutError:
+                pass
+            request.op.check()
+
+    def _ask_for_time(self, host: str, after: Timestamp) -> None:
+        if host not in self._asking:
+            ask = self._set.transport.peers.request(host, {"_replSetAdvance": after}, 5.0)
+            task = asyncio.ensure_future(ask)
+            self._asking[host] = task
+            task.add_done_callback(lambda done: self._asked(host, done))
+
+    def _asked(self, host: str, done: asyncio.Future[Document]) -> None:
+        del self._asking[host]
+        if not done.cancelled():
+            done.exception()  # the waiter asks again
+
+    def check_term(self, term: int) -> None:
+        """Raise 11602 if leadership was lost since `term`: what was done then may be undone."""
+        driver = self._set.driver
+        if driver is None or not driver.is_serving or self._set.member.engine.writer.term != term:
+            raise stepped_down()
+
+    def check_running(self) -> None:
+        """Raise 91 when this member takes no part any more: what is waited for may never come."""
+        driver, engine = self._set.driver, self._set.member.engine
+        if driver is not None and driver.is_closed and engine.writer.failure is None:
+            raise shutting_down()
+
+    async def linearize(self) -> None:
+        """Confirm that this member still leads; raise 10107 or 11602 when it does not."""
+        driver = self._set.driver
+        if driver is None or not self._set.is_primary:
+            raise MongoError(
+                Code.NOT_WRITABLE_PRIMARY,
+                "cannot satisfy linearizable read concern on non-primary node",
+            )
+        if await driver.read_index() is None:
+            raise shutting_down() if driver.is_closed else stepped_down()
+
+    async def wait_for(self, index: int, concern: Document) -> Document | None:
+        """Wait until a write concern is met for the log up to `index`, which is committed.
+
+        Returns the `writeConcernError`, None when the concern is met.
+        """
+        config = self._set.config
+        assert config is not None
+        failed = concerns.unsatisfiable(config, concern)
+        if failed is not None:
+            return failed
+        w = concern.get("w", 1)
+        if not concerns.is_more_than_majority(config, w):
+            return None
+        term = self._set.member.engine.writer.term
+        if self._set.driver is not None:
+            self._set.driver.core.want_applied(index)
+            self._set.driver.schedule()
+        while True:
+            config = self._set.config
+            assert config is not None
+            if concerns.is_met(config, w, lambda row: self.has_reached(row, index)):
+                return None
+            self.check_term(term)
+            self.check_running()
+            await self.progress()
+
+    def has_reached(self, row: MemberConfig, index: int) -> bool:
+        """Tell whether a member has applied the log up to `index`, as the leader knows.
+
+        A read there shows it then; on its disk it has been for longer.
+        """
+        if row.member_id == self._set.member.engine.member.id:
+            return True
+        driver = self._set.driver
+        progress = None if driver is None else driver.core.progress.get(row.member_id)
+        return progress is not None and progress.applied >= index

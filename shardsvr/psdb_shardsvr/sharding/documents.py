@@ -1,0 +1,124 @@
+"""The shard's own sharding documents: ordinary collections of its `config` database.
+
+They change through the log as all documents do, so they survive crashes, are undone with the
+entries that made them, and are the same on every member of a replica set.
+
+| collection | a document is |
+|---|---|
+| `cache.collections` | what this shard owns of a sharded collection |
+| `cache.databases` | the version of a database whose primary this shard is |
+| `migrationCoordinators` | a migration away from here, with its phase |
+| `rangeDeletions` | a range that may hold documents that are not owned |
+| `cache.deletions` | which ranges of a collection were deleted last |
+| `cache.keys` | how a collection got its shard key: an event to change streams |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from psdb_base import order
+from psdb_base.values import Document
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+    from psdb_store.write_unit import WriteUnit
+
+T = TypeVar("T")
+
+COLLECTIONS: Final = "cache.collections"
+DATABASES: Final = "cache.databases"
+COORDINATORS: Final = "migrationCoordinators"
+DELETIONS: Final = "rangeDeletions"
+DELETED: Final = "cache.deletions"
+KEYS: Final = "cache.keys"
+ALL: Final = (COLLECTIONS, DATABASES, COORDINATORS, DELETIONS, DELETED, KEYS)
+_PARSED_MAX: Final = 10_000
+
+
+class Records:
+    """Reading and writing them, with what was read kept until it changes."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._parsed: dict[tuple[str, str], tuple[Any, Any]] = {}
+
+    async def ready(self) -> None:
+        """Make the collections; no await may come between this and a `put` in a unit."""
+        from psdb_shardsvr.catalog.collections import collection_for_write
+
+        for name in ALL:
+            await collection_for_write(self._member, "config", name)
+
+    def collection(self, name: str) -> Collection | None:
+        """Return one of the collections, None before the first use."""
+        return self._member.engine.collection("config", name)
+
+    def get(self, name: str, identifier: Any) -> Record | None:
+        """Return the record of a document, None when there is none."""
+        collection = self._member.engine.collection("config", name)
+        return None if collection is None else collection.by_id(order.key(identifier))
+
+    def changed_at(self, name: str, identifier: Any) -> int:
+        """Return the time of a document's latest change, 0 when there is none."""
+        record = self.get(name, identifier)
+        return 0 if record is None else record.at
+
+    def find(self, name: str, identifier: Any) -> Document | None:
+        """Return a document by its `_id`."""
+        record = self.get(name, identifier)
+        return None if record is None else record.document()
+
+    def parsed(self, name: str, identifier: str, parse: Callable[[Document], T]) -> T | None:
+        """Return a document parsed; parsed again only when its record has changed."""
+        record = self.get(name, identifier)
+        if record is None:
+            return None
+        if len(self._parsed) > _PARSED_MAX:
+            self._parsed.clear()  # a secondary is not told what was removed
+        known = self._parsed.get((name, identifier))
+        if known is not None and known[0] is record:
+            same: T = known[1]
+            return same
+        value = parse(record.document())
+        self._parsed[name, identifier] = record, value
+        return value
+
+    def all(self, name: str) -> list[Document]:
+        """Return all documents of a collection, oldest first."""
+        collection = self._member.engine.collection("config", name)
+        if collection is None or not collection.count:
+            return []
+        return [record.document() for record in collection.scan(None, 1_000_000)]
+
+    def put(self, unit: WriteUnit, name: str, document: Document) -> None:
+        """Insert or replace a document within a unit."""
+        collection = self._member.engine.collection("config", name)
+        assert collection is not None, "ready() comes first"
+        unit.put(collection, document)
+
+    def remove(self, unit: WriteUnit, name: str, identifier: Any) -> None:
+        """Delete a document within a unit, if it is there."""
+        if type(identifier) is str:
+            self._parsed.pop((name, identifier), None)
+        collection = self._member.engine.collection("config", name)
+        if collection is not None:
+            unit.remove(collection, identifier)
+
+    async def write(
+        self, *, put: list[tuple[str, Document]] | None = None,
+        remove: list[tuple[str, Any]] | None = None,
+    ) -> None:
+        """Put and remove documents as one entry, and wait until it is committed."""
+        await self.ready()
+        engine = self._member.engine
+        with engine.unit() as unit:
+            for name, document in put or ():
+                self.put(unit, name, document)
+            for name, identifier in remove or ():
+                self.remove(unit, name, identifier)
+            unit.commit()
+        await engine.committed(engine.log_end)

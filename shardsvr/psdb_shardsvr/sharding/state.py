@@ -1,0 +1,266 @@
+"""What one member knows as a shard: what it owns, and the parts that work with it.
+
+What is owned changes only by entries of this member's log (`psdb_shardsvr.sharding.documents`),
+with what the config server says. Beside that a shard has versions to check (`versions`), critical
+sections (`critical_sections`), changes that it drives (`primary_only`), and what moves to it
+(`recipient`, `database_recipient`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import KeyPattern
+from psdb_base.values import Document
+from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.critical_sections import CriticalSections
+from psdb_shardsvr.sharding.database_recipient import Arrivals
+from psdb_shardsvr.sharding.documents import Records
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.primary_only import PrimaryOnlyService
+from psdb_shardsvr.sharding.range_deletion import Readers
+from psdb_shardsvr.sharding.scope import Attempts
+from psdb_shardsvr.sharding.versions import Versions
+from psdb_wire.connectors import Connectors, Peer
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+    from psdb_shardsvr.resharding.recipient import Successor
+    from psdb_shardsvr.sharding.coordinator import Coordinator
+    from psdb_shardsvr.sharding.recipient import Incoming
+    from psdb_store.records.collection import Collection
+    from psdb_store.write_unit import WriteUnit
+
+
+class ShardingState:
+    """What one member knows as a shard.
+
+    Attributes:
+        member: The member.
+        log: Of what concerns shards.
+        records: Its sharding documents.
+        service: What it does only while it is the primary.
+        sections: Its critical sections.
+        versions: Checks what requests rely on.
+        attempts: The latest ones at statements without the shard key.
+        readers: Who may still show what was given away.
+        incoming: Migrations to here under way, by id.
+        arrivals: Databases that move here.
+        successors: Collections that a resharding fills here, by uuid.
+        wake: Set to have range deletions looked at at once.
+
+    """
+
+    def __init__(self, member: Member) -> None:
+        self.member = member
+        self.log = member.world.log.bind(component="SHARDING")
+        self.records = Records(member)
+        self.service = PrimaryOnlyService(member)
+        self.sections = CriticalSections()
+        self.versions = Versions(self)
+        self.attempts = Attempts()
+        self.readers = Readers(member)
+        self.incoming: dict[bytes, Incoming] = {}
+        self.arrivals = Arrivals()
+        self.successors: dict[bytes, Successor] = {}
+        self.wake = asyncio.Event()
+        self._ways = Connectors(self._connect)
+        self._tasks_at: tuple[Any, ...] = ()
+        self._tasks: dict[str, list[Document]] = {}
+
+    def reset(self) -> None:
+        """End what a term as primary had under way: a later primary recovers it from the log."""
+        self.service.end()
+        self.sections.open_all()
+        self.incoming = {}
+        self.successors = {}
+        self.arrivals = Arrivals()
+
+    @property
+    def donating(self) -> Coordinator | None:
+        """The migration away from here that was begun here, None without one."""
+        for change in self.service.running:
+            if change.kind.name == "moveRange" and change.is_new:
+                return change
+        return None
+
+    def donates(self, ns: str) -> bool:
+        """Tell whether a part of a collection is on its way to another shard."""
+        return self.donating is not None and self.donating.ns == ns
+
+    # -- what is known ---------------------------------------------------------------------------
+
+    def ownership(self, ns: str) -> Ownership | None:
+        """Return what this shard owns of a collection, None when it is not sharded."""
+        found: Ownership | None = self.records.parsed(names.COLLECTIONS, ns, Ownership)
+        return found
+
+    def shard_key(self, collection: Collection) -> KeyPattern | None:
+        """Return the shard key of a collection, None when it is not sharded."""
+        rows = self.records.collection(names.COLLECTIONS)
+        if rows is not None and rows.count:
+            own = self.ownership(collection.ns)
+            if own is not None and bytes(own.row["uuid"]) == bytes(collection.uuid):
+                return own.pattern
+        for task in self.tasks(collection.ns):  # the first part of it may be on its way to here
+            if bytes(task["collectionUuid"]) == bytes(collection.uuid):
+                return KeyPattern(task["keyPattern"])
+        return None
+
+    def database(self, db: str) -> Document | None:
+        """Return the row of a database whose primary this shard is."""
+        return self.records.find(names.DATABASES, db)
+
+    async def is_primary_shard(self, db: str) -> bool:
+        """Tell whether this shard is a database's primary, also before it relied on that."""
+        if self.database(db) is not None:
+            return True
+        reply: Document = await self.config.command(
+            "admin", {"_configsvrGetDatabase": 1, "database": db}
+        )
+        row = reply["database"]
+        return row is not None and row["primary"] == self.member.shard_name
+
+    def tasks(self, ns: str) -> list[Document]:
+        """Return the range deletions of a collection."""
+        collection = self.records.collection(names.DELETIONS)
+        if collection is None or not collection.count:
+            return []
+        at = tuple(collection.records.values())  # tasks change in place, and may be undone
+        if at != self._tasks_at:
+            self._tasks = {}
+            for task in self.records.all(names.DELETIONS):
+                self._tasks.setdefault(task["nss"], []).append(task)
+            self._tasks_at = at
+        return self._tasks.get(ns, [])
+
+    def is_clean(self, ownership: Ownership, *, in_past: bool = False) -> bool:
+        """Tell whether every document of a collection is owned, as the ownership says it.
+
+        A read `in_past` may still see what was given away and is deleted by now.
+        """
+        if in_past and ownership.version.major > 1:
+            return False
+        return self.ownership(ownership.ns) is ownership and not self.tasks(ownership.ns)
+
+    def peer(self, host: str) -> Peer:
+        """Return the way to another member or the config server."""
+        return self._ways.to(host)
+
+    async def hand_over(self, host: str, command: Document) -> Document:
+        """Run a command of a move on the shard that takes something over; return its reply.
+
+        It hears the time here first: what it notes then is younger than every snapshot that was
+        read here, so that none is read there as if nothing had moved.
+        """
+        time: Document = {"clusterTime": self.member.clock.now}
+        reply: Document = await self.peer(host).command("admin", {**command, "$clusterTime": time})
+        return reply
+
+    async def close(self) -> None:
+        """Give up the ways to other members."""
+        for way in self._ways.all():
+            await way.close()
+
+    def _connect(self, host: str) -> Peer:
+        if self.member.connect is None:
+            raise MongoError(
+                Code.SHARDING_STATE_NOT_INITIALIZED, "this member cannot reach other members"
+            )
+        return self.member.connect(host)
+
+    @property
+    def config(self) -> Peer:
+        """The way to the config server."""
+        host = self.member.config_host
+        if host is None:
+            raise MongoError(
+                Code.SHARDING_STATE_NOT_INITIALIZED,
+                "this shard was not told where its config server is",
+            )
+        return self.peer(host)
+
+    # -- news from the config server -------------------------------------------------------------
+
+    async def refresh(self, ns: str) -> None:
+        """Take over from the config server what this shard owns of a collection.
+
+        A pending range deletion within what is owned now was a migration to here that has been
+        committed: it goes in the same entry.
+        """
+        before = self.records.get(names.COLLECTIONS, ns)
+        reply = await self.news_of(ns)
+        await self.records.ready()
+        if ns in self.sections.closed:
+            return  # its outcome is about to be learnt and logged by the migration itself
+        if self.records.get(names.COLLECTIONS, ns) is not before:
+            return  # somebody else has learnt something meanwhile
+        engine = self.member.engine
+        with engine.unit() as unit:
+            self.note_ownership(unit, ns, reply.get("ownership"))
+            if ns.partition(".")[0] not in self.sections.closed:
+                self.note_database(unit, ns.partition(".")[0], reply.get("database"))
+            unit.commit()
+        await engine.committed(engine.log_end)
+
+    async def news_of(self, ns: str) -> Document:
+        """Ask the config server what this shard owns; it sends what has changed since it knew.
+
+        Returns:
+            `ownership` and `database`, whole rows or None.
+
+        """
+        own = self.ownership(ns)
+        command: Document = {
+            "_configsvrGetOwnership": 1, "ns": ns, "shard": self.member.shard_name,
+        }
+        if own is not None:
+            command["timestamp"], command["since"] = own.age
+        reply: Document = await self.config.command("admin", command)
+        row = reply.get("ownership")
+        if own is not None and row is not None and "changed" in row:
+            reply["ownership"] = own.updated(row)
+        return reply
+
+    def note_ownership(self, unit: WriteUnit, ns: str, row: Document | None) -> None:
+        """Put what the config server says into a unit, unless something newer is known."""
+        known = self.ownership(ns)
+        if row is None:
+            if known is not None:
+                self.records.remove(unit, names.COLLECTIONS, ns)
+            return
+        new = Ownership(row)
+        if known is not None and known.age > new.age:
+            return
+        self.records.put(unit, names.COLLECTIONS, row)
+        key = new.pattern.bound_key
+        for task in list(self.tasks(ns)):
+            low, high = key(task["range"]["min"]), key(task["range"]["max"])
+            if task.get("pending") and new.ranges.covers(low, high):
+                self.records.remove(unit, names.DELETIONS, task["_id"])
+
+    def note_key(self, unit: WriteUnit, ns: str, before: Ownership | None, row: Document) -> None:
+        """Have the entry tell change streams that a collection has another shard key now.
+
+        The primary shard of its database does so, and no other.
+        """
+        told: Document = {
+            "_id": ns, "uuid": row["uuid"], "at": row["timestamp"], "shardKey": row["key"],
+        }
+        if before is None or before.row["uuid"] != row["uuid"]:
+            told |= {"unique": row["unique"], "presplitHashedZones": False, "capped": False}
+        elif list(before.row["key"].items()) != list(row["key"].items()):
+            told["oldShardKey"] = before.row["key"]
+        else:
+            return
+        self.records.put(unit, names.KEYS, told)
+
+    def note_database(self, unit: WriteUnit, db: str, row: Document | None) -> None:
+        """Put what the config server says of a database into a unit."""
+        if row is None or row["primary"] != self.member.shard_name:
+            if self.database(db) is not None:
+                self.records.remove(unit, names.DATABASES, db)
+            return
+        self.records.put(unit, names.DATABASES, row)

@@ -1,0 +1,238 @@
+"""Versions: what a router's request relies on, checked when it begins and before each effect.
+
+There is no await between a check and the effect. A request that relies on another version is
+refused with StaleConfig or StaleDbVersion; a shard that seems to know less asks the config server
+first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
+
+from psdb_base import order
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_versions import UNSHARDED, Routed, ShardVersion
+from psdb_base.values import Document
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.scope import Scope
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.sharding.state import ShardingState
+    from psdb_store.records.collection import Collection
+    from psdb_store.records.record import Record
+
+_REFRESHES_MAX: Final = 2
+_APPLY_LOOKS: Final = 20
+_APPLY_SECONDS: Final = 0.025
+_ADMITTED_MAX: Final = 10_000
+
+
+class Admitted:
+    """What a request on an unsharded collection was once admitted by."""
+
+    __slots__ = ("collections", "databases", "db_key", "ns_key", "record", "version")
+
+    def __init__(
+        self, collections: Collection, ns_key: bytes, databases: Collection, db_key: bytes,
+        record: Record | None, version: Document,
+    ) -> None:
+        self.collections = collections
+        self.ns_key = ns_key
+        self.databases = databases
+        self.db_key = db_key
+        self.record = record
+        self.version = version
+
+    def holds(self, version: Document | None) -> bool:
+        """Tell whether it is so still: the database's row is the same, the collection has none."""
+        collections, databases = self.collections, self.databases
+        return (
+            databases.by_id(self.db_key) is self.record and self.ns_key not in collections.ids
+            and version == self.version and not databases.dropped and not collections.dropped
+        )
+
+
+class Versions:
+    """Checks the versions that requests carry against what a shard knows."""
+
+    def __init__(self, state: ShardingState) -> None:
+        self._state = state
+        self._admitted: dict[str, Admitted] = {}
+
+    def admits(self, request: Request, routed: Routed) -> bool:
+        """Tell at once whether a request on one unsharded collection may begin, if that is plain.
+
+        What was found is kept with the records it rests on: while these are the same, it holds.
+        """
+        target = request.target
+        return type(target) is str and self.holds(f"{request.db}.{target}", request.db, routed)
+
+    def holds(self, ns: str, db: str, routed: Routed) -> bool:
+        """Tell whether what a request on an unsharded collection relies on plainly holds now."""
+        if self._state.sections.closed or routed.shard is not UNSHARDED:
+            return False
+        known = self._admitted.get(ns)
+        if known is not None and known.holds(routed.database):
+            return True
+        collections = self._state.records.collection(names.COLLECTIONS)
+        databases = self._state.records.collection(names.DATABASES)
+        if collections is None or databases is None:
+            return False
+        if routed.database is None or self.mismatch(ns, routed) is not None:
+            return False
+        if len(self._admitted) > _ADMITTED_MAX:
+            self._admitted.clear()
+        db_key = order.key(db)
+        self._admitted[ns] = Admitted(
+            collections, order.key(ns), databases, db_key, databases.by_id(db_key),
+            routed.database,
+        )
+        return True
+
+    async def admit(self, request: Request, routed: Routed, target: Any) -> None:
+        """Return when a request may begin; raise StaleConfig or StaleDbVersion when it may not."""
+        if routed.sources is not None:
+            for source in routed.sources:
+                ns = source["ns"]
+                await self._admit_one(request, ns, _source_versions(source))
+            return
+        if type(target) is dict:
+            target = next(iter(target.values()), None)  # explain
+        name = target if type(target) is str else None
+        await self._admit_one(request, f"{request.db}.{name or ''}", routed)
+
+    async def _admit_one(self, request: Request, ns: str, routed: Routed) -> None:
+        refreshes = 0
+        while True:
+            await self._state.sections.wait(request, ns)
+            problem = self.mismatch(ns, routed)
+            if problem is None:
+                return
+            if refreshes == _REFRESHES_MAX or not self._may_know_less(ns, routed):
+                raise problem
+            refreshes += 1
+            if not self._state.member.is_primary:
+                await self._wait_to_apply(ns)
+            elif self._state.member.config_host is None:
+                raise problem  # a shard that was removed: whoever asks it relies on old routes
+            else:
+                await self._state.refresh(ns)  # without the config server nobody can say what holds
+
+    async def _wait_to_apply(self, ns: str) -> None:
+        """Give a secondary that is behind the requested version a moment to apply it."""
+        before = self._state.records.get(names.COLLECTIONS, ns)
+        for _ in range(_APPLY_LOOKS):
+            await asyncio.sleep(_APPLY_SECONDS)
+            if self._state.records.get(names.COLLECTIONS, ns) is not before:
+                return
+
+    def mismatch(self, ns: str, routed: Routed) -> MongoError | None:
+        """Return the error for a request that relies on what does not hold, None when it does."""
+        db = ns.partition(".")[0]
+        if routed.shard is not None:
+            own = self._state.ownership(ns)
+            known = UNSHARDED if own is None else own.version
+            if not known.agrees(routed.shard) or ns in self._state.sections.closed:
+                return self._stale(ns, routed.shard, known)
+            if own is not None:
+                part = self._state.member.engine.catalogue.by_uuid.get(bytes(own.row["uuid"]))
+                if part is not None and part.ns != ns:  # it is about to take this name
+                    return self._stale(ns, routed.shard, known)
+        if routed.database is not None:
+            row = self._state.database(db)
+            known_version = None if row is None else row["version"]
+            if known_version != routed.database or db in self._state.sections.closed:
+                extra: Document = {"db": db, "vReceived": routed.database}
+                if known_version is not None:
+                    extra["vWanted"] = known_version
+                return MongoError(
+                    Code.STALE_DB_VERSION, f"version mismatch for database {db}", extra=extra
+                )
+        return None
+
+    def _stale(self, ns: str, received: ShardVersion, wanted: ShardVersion) -> MongoError:
+        return MongoError(
+            Code.STALE_CONFIG,
+            f"timestamp mismatch detected for {ns}" if received.timestamp != wanted.timestamp
+            else f"version mismatch detected for {ns}",
+            extra={
+                "ns": ns, "vReceived": received.document, "vWanted": wanted.document,
+                "shardId": self._state.member.shard_name or "",
+            },
+        )
+
+    def _may_know_less(self, ns: str, routed: Routed) -> bool:
+        """Tell whether the config server may have news that a request relies on."""
+        own = self._state.ownership(ns)
+        if routed.shard is not None and own is not None and routed.shard.is_sharded:
+            known, received = own.version, routed.shard
+            if received.timestamp < known.timestamp:
+                return False
+            if received.timestamp == known.timestamp and received.major < known.major:
+                return False
+        return True
+
+    # -- during a statement ----------------------------------------------------------------------
+
+    def scope(self, request: Request, name: str) -> Scope:
+        """Return what a statement on a collection relies on."""
+        routed: Routed | None = request.message.routed or request.generic.routed
+        ns = f"{request.db}.{name}"
+        if routed is None:
+            return Scope(self._state, ns, None, None)
+        if routed.sources is not None:
+            found = [row for row in routed.sources if row["ns"] == ns]
+            routed = _source_versions(found[0]) if found else Routed()
+        is_sharded = routed.shard is not None and routed.shard.is_sharded
+        own = self._state.ownership(ns) if is_sharded else None
+        return Scope(self._state, ns, routed, own, in_past=request.op.snapshot is not None)
+
+    def shows_all(self, request: Request) -> bool:
+        """Tell whether every document of a command's collection may be shown at this moment."""
+        routed: Routed | None = request.message.routed or request.generic.routed
+        if routed is None or (routed.shard is UNSHARDED and routed.sources is None):
+            return True
+        return self.scope(request, request.target).shows_all
+
+    def check_past(self, collection: Collection, at: int) -> None:
+        """Raise 246 where a snapshot is older than what this shard owns of a collection.
+
+        Documents that came from another shard since have the times of their copies: the snapshot
+        would lack them. Where nothing has ever moved, nothing has come.
+        """
+        records, ns, db = self._state.records, collection.ns, collection.db
+        changed = 0
+        own, row = self._state.ownership(ns), self._state.database(db)
+        if own is not None and own.version.major > 1:
+            changed = records.changed_at(names.COLLECTIONS, ns)
+        if row is not None and row["version"]["lastMod"] > 1:
+            changed = max(changed, records.changed_at(names.DATABASES, db))
+        if changed > at:
+            raise MongoError(
+                Code.SNAPSHOT_UNAVAILABLE,
+                f"the snapshot is older than what this shard owns of {ns}; please retry the "
+                "operation",
+            )
+
+    def refuse_sharded(self, ns: str) -> None:
+        """Raise StaleConfig when a collection that a router takes to be local is sharded."""
+        own = self._state.ownership(ns)
+        if own is not None:
+            raise self._stale(ns, UNSHARDED, own.version)
+
+    async def admit_renaming(self, request: Request, *namespaces: str) -> None:
+        """Return when no other shard has to do with any of these names; else StaleConfig."""
+        sections = self._state.sections
+        while closed := [ns for ns in namespaces if ns in sections.closed]:
+            await sections.wait(request, closed[0])
+        for ns in namespaces:
+            self.refuse_sharded(ns)
+
+
+def _source_versions(row: Document) -> Routed:
+    version = row.get("shardVersion")
+    return Routed(
+        None if version is None else ShardVersion.parse(version), row.get("databaseVersion")
+    )

@@ -1,0 +1,74 @@
+"""`create` and `createIndexes` within a transaction, which makes collections for itself."""
+
+from __future__ import annotations
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.command import Request
+from psdb_server.sessions.transactions import not_supported
+from psdb_shardsvr.catalog.collections import (
+    check_database_case,
+    find_collection,
+    made_inside,
+    member_of,
+    name_of,
+)
+from psdb_store.indexes import specifications
+from psdb_store.records.collection import Collection
+from psdb_store.transactions.transaction import Transaction
+
+_KINDS = {"timeseries": "time-series collection", "viewOn": "view"}
+
+
+def create(request: Request, options: Document) -> Document:
+    """Make a collection, which others see after the commit."""
+    for name, kind in _KINDS.items():
+        if name in options:
+            raise not_supported(f"Cannot create a {kind} in a multi-document transaction.")
+    known = find_collection(request)
+    if known is not None:
+        raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {known.ns} already exists.")
+    check_database_case(member_of(request), request.db)
+    transaction: Transaction = request.op.snapshot
+    transaction.make(request.db, name_of(request), options)
+    return {}
+
+
+def create_indexes(request: Request, specs: list[Document]) -> Document:
+    """Make indexes of a collection that the transaction has made, and not filled yet."""
+    transaction: Transaction = request.op.snapshot
+    collection = find_collection(request)
+    is_new = collection is None
+    if collection is None:
+        collection = made_inside(request.op, request.db, name_of(request))
+    before = len(collection.indexes)
+    checked = [specifications.check(spec, collection.options.get("collation")) for spec in specs]
+    missing = [spec for spec in checked if not _has(collection, spec)]
+    if missing:
+        _check_empty(transaction, collection)
+    for spec in missing:
+        if not _has(collection, spec):
+            transaction.add_index(collection, spec)
+    reply: Document = {
+        "numIndexesBefore": before, "numIndexesAfter": len(collection.indexes),
+        "createdCollectionAutomatically": is_new,
+    }
+    return reply if missing else {**reply, "note": "all indexes already exist"}
+
+
+def _has(collection: Collection, spec: Document) -> bool:
+    known = [index.spec for index in collection.indexes.values()]
+    return specifications.same_or_conflict(known, spec) is not None
+
+
+def _check_empty(transaction: Transaction, collection: Collection) -> None:
+    if transaction.made.get(collection.ns) is not collection:
+        kind = "existing"
+    elif transaction.state(collection).records:
+        kind = "non-empty"
+    else:
+        return
+    raise not_supported(
+        f"Cannot create new indexes on {kind} collection {collection.ns} in a multi-document "
+        "transaction."
+    )

@@ -1,0 +1,114 @@
+"""What holds for the statements of transactions on a member, besides what holds for others.
+
+turn
+    One command of a session's transaction at a time, as for retryable writes.
+transaction
+    The statement reads and writes through its transaction. An error ends that, whatever it is. An
+    answer that is an error waits, as a write's does, until what it rests on is committed; all other
+    answers rest on the commit, which waits for all that was read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING
+
+from psdb_base.errors import Code, MongoError
+from psdb_server.dispatch.command import Reply, Request
+from psdb_server.dispatch.error_labels import is_transient
+from psdb_server.dispatch.middleware import Ask, Run
+from psdb_shardsvr.replication.states import not_primary
+from psdb_shardsvr.transactions import describing
+from psdb_shardsvr.transactions.waiting import decided, take_turn
+from psdb_shardsvr.writes.session_checkout import SessionTurns
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+
+
+def require_primary(request: Request) -> None:
+    """Raise 10107 where this member is not the primary, which alone has transactions."""
+    if not request.node.is_primary:  # type: ignore[attr-defined]
+        raise not_primary()
+
+
+class StatementSteps:
+    """The steps, for one member."""
+
+    def __init__(self, member: Member, turns: SessionTurns) -> None:
+        self._member = member
+        self._turns = turns
+
+    def check_member(self, _request: Request) -> None:
+        """Raise 20 on a server that belongs neither to a replica set nor to a cluster."""
+        member = self._member
+        if member.replica_set is None and member.shard_name is None:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "Transaction numbers are only allowed on a replica set member or mongos",
+            )
+
+    def ownership(self, ask: Ask) -> Ask:
+        """Ask whether what a router relies on holds, without waiting for a critical section.
+
+        What closed it may wait for a write that waits for this transaction.
+        """
+        sections = self._member.sharding.sections
+
+        def ask_at_once(request: Request) -> Awaitable[None] | None:
+            if sections.closed and not request.generic.start_transaction:
+                ns = f"{request.db}.{request.target}"
+                if ns in sections.closed or request.db in sections.closed:
+                    raise MongoError(
+                        Code.LOCK_TIMEOUT, f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
+                        "who owns it is being changed",
+                    )
+            return ask(request)
+
+        return ask_at_once
+
+    def in_turn(self, run: Run) -> Run:
+        """Wait for the session's turn."""
+        turns = self._turns
+
+        async def in_turn(request: Request) -> Reply:
+            lsid = request.generic.lsid
+            assert lsid is not None, "checked with the generic arguments"
+            await take_turn(self._member, turns, request, lsid)
+            try:
+                reply: Reply = await run(request)
+            finally:
+                turns.release(lsid)
+            return reply
+
+        return in_turn
+
+    def as_part(self, run: Run) -> Run:
+        """Run a statement as a part of its transaction."""
+        member = self._member
+
+        async def part(request: Request) -> Reply:
+            transaction = member.transactions.enter(request)
+            metrics, started = member.transactions.metrics, request.op.elapsed_seconds()
+            transaction.connection = request.connection
+            request.op.snapshot = transaction.work
+            metrics.running += 1
+            transaction.running = True
+            request.op.report = lambda: describing.fields(
+                member, transaction, request.op.elapsed_seconds() - started
+            )
+            try:
+                await decided(member, request, transaction.work.view.at)
+                reply: Reply = await run(request)
+            except BaseException as error:
+                transaction.work.end()
+                if isinstance(error, MongoError) and not is_transient(error.code):
+                    await member.engine.committed(member.engine.log_end)
+                raise
+            finally:
+                metrics.running -= 1
+                transaction.running = False
+                transaction.active_seconds += request.op.elapsed_seconds() - started
+            return reply
+
+        return part

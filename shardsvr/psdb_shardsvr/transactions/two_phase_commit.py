@@ -1,0 +1,212 @@
+"""Two-phase commit: what the first shard that a transaction has written to sees to for all.
+
+The phases of its coordinator (`psdb_shardsvr.sharding.coordinator` says what holds for those):
+
+- `prepare`: every participant puts its part into its log and votes with the time of that entry. A
+  vote counts when that entry is committed. One that says no, or does not vote in time, decides:
+  aborted. So does a failover, as nobody knows which votes the primary before had.
+- `decide`: the document says what was decided, and the participants are told until all have
+  heard it. The commit's time is the latest of the votes': no participant has shown later reads what
+  the transaction has changed, since these wait for the decision.
+
+The participants are noted before the first of them prepares, and the decision is committed before
+anybody hears of it. When the document goes, this shard's session record has the outcome, for those
+who ask again.
+
+This shard does its own part while the others do theirs. Its vote needs no wait: the decision
+follows it in the same log, and is not committed without it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from bson.int64 import Int64
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import SessionId
+from psdb_base.values import Document
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES
+from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.sharding.primary_only import retrieve_error
+from psdb_world.hybrid_clock import time_of
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+
+T = TypeVar("T")
+COLLECTION: Final = "transaction_coordinators"
+_PREPARE: Final[Document] = {"_shardsvrPrepareTransaction": 1}
+_PAUSE_SECONDS: Final = 0.1
+
+
+class TwoPhaseCommit(Coordinator):
+    """The commit of one transaction.
+
+    Its document has `_id` (`lsid`, `txnNumber`), `participants` (`shard` and `host` of each) and,
+    once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
+    """
+
+    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
+        super().__init__(member, kind, document, is_new=is_new)
+        self._session = lsid, number = _key(document)
+        self._fields = {"lsid": lsid.document, "txnNumber": Int64(number), "autocommit": False}
+        name, rows = member.shard_name, document["participants"]
+        self._own: list[Document] = [row for row in rows if row["shard"] == name]
+        self._others: list[Document] = [row for row in rows if row["shard"] != name]
+
+    @property
+    def ns(self) -> str:
+        """What `currentOp` shows: it is about no collection."""
+        return "admin.$cmd"
+
+    async def run(self) -> None:
+        """Carry it out; whoever asks later finds the outcome in the session's record."""
+        try:
+            await super().run()
+        finally:
+            self.member.transactions.committing.pop(self._session, None)
+
+    async def _with_all(
+        self, ask: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
+    ) -> list[T]:
+        """Ask the others, and do this shard's part meanwhile.
+
+        Where that has something to wait for, or `here` returns None, it is asked as all are.
+        """
+        member = self.member
+
+        async def own_part(row: Document) -> T:
+            is_free = not member.fsync_lock.locks and self._session[0] not in member.steps.turns
+            answer = here() if is_free else None
+            return await ask(row) if answer is None else answer
+
+        loop = asyncio.get_running_loop()
+        own = [loop.create_task(own_part(row)) for row in self._own]
+        try:
+            answers = await _together([ask(row) for row in self._others])
+            return answers + [await task for task in own]
+        finally:
+            for task in own:
+                if not task.cancel():
+                    retrieve_error(task)
+
+    async def prepare(self) -> None:
+        """Have everybody vote."""
+        try:
+            async with asyncio.timeout(self.member.parameters["transactionLifetimeLimitSeconds"]):
+                votes = await self._with_all(self._vote, self._vote_here)
+        except TimeoutError:
+            self._abort(MongoError(Code.EXCEEDED_TIME_LIMIT, "a participant did not vote in time"))
+        except MongoError as error:
+            self._abort(error)
+        else:
+            self.end_phase(decision={"commitTimestamp": max(votes)})
+
+    def _vote_here(self) -> Timestamp | None:
+        lsid, number = self._session
+        part = self.member.transactions.latest.get(lsid)
+        if part is None or part.number != number or part.work.made:
+            return None
+        return time_of(part.work.prepare_now("commitTransaction", lsid, number).at)
+
+    async def _vote(self, participant: Document) -> Timestamp:
+        while True:
+            try:
+                reply = await self._ask(participant, _PREPARE)
+            except MongoError as error:
+                if error.code not in RETRYABLE_CODES:
+                    raise error.with_context(f"from shard {participant['shard']}") from error
+                await asyncio.sleep(_PAUSE_SECONDS)
+            else:
+                time: Timestamp = reply["prepareTimestamp"]
+                return time
+
+    async def give_up(self) -> None:
+        """Decide for the abort: who has voted what is not known any more."""
+        self._abort(MongoError(Code.NO_SUCH_TRANSACTION, "the coordinator has failed over"))
+        await self.settled()
+
+    def _abort(self, error: MongoError) -> None:
+        self.end_phase(decision={"code": error.code, "reason": error.message})
+
+    async def decide(self) -> None:
+        """Tell everybody the decision, and those who wait when it has effect everywhere."""
+        decision = self.document["decision"]
+        time = decision.get("commitTimestamp")
+        command: Document = {"_shardsvrDecideTransaction": 1}
+        if time is None:
+            self.fail(MongoError(
+                Code.NO_SUCH_TRANSACTION,
+                f"Transaction was aborted :: caused by :: {decision['reason']}",
+            ))
+        else:
+            command["commitTimestamp"] = time
+        await self._with_all(lambda row: self._ask(row, command), lambda: self._commit_here(time))
+        await self.settled()
+        self.tell({})
+        # The documents of all that end within a moment go with one sync.
+        await asyncio.sleep(-self.member.world.clock.monotonic() % _PAUSE_SECONDS)
+
+    def _commit_here(self, time: Timestamp | None) -> Document | None:
+        engine = self.member.engine
+        own = engine.state.prepared.get(*self._session)
+        if own is None or time is None:
+            return None
+        engine.transactions.commit_prepared(own, time, "commitTransaction")
+        return {}
+
+    async def _ask(self, participant: Document, command: Document) -> Document:
+        return await self.member.sharding.hand_over(participant["host"], command | self._fields)
+
+
+TWO_PHASE_COMMIT = Kind(
+    "commitTransaction", "TransactionCoordinator", COLLECTION,
+    (
+        Phase("prepare", TwoPhaseCommit.prepare, undo=TwoPhaseCommit.give_up, attempts=1),
+        Phase("decide", TwoPhaseCommit.decide),
+    ),
+    make=TwoPhaseCommit,
+)
+
+
+def _key(document: Document) -> tuple[SessionId, int]:
+    identifier = document["_id"]
+    return SessionId.read(identifier["lsid"]), int(identifier["txnNumber"])
+
+
+def begin(
+    member: Member, lsid: SessionId, number: int, participants: list[Document]
+) -> Coordinator:
+    """Begin to commit a transaction that has written to several shards."""
+    document: Document = {
+        "_id": {"lsid": lsid.value, "txnNumber": Int64(number)}, "participants": participants,
+    }
+    change = member.sharding.service.start(TWO_PHASE_COMMIT, document)
+    member.transactions.committing[lsid, number] = change
+    return change
+
+
+def take_up(member: Member) -> None:
+    """Go on with all commits that the log tells of."""
+    service = member.sharding.service
+    service.take_up((TWO_PHASE_COMMIT,))
+    member.transactions.committing = {
+        _key(change.document): change for change in service.running
+        if change.kind is TWO_PHASE_COMMIT
+    }
+
+
+async def _together(works: list[Coroutine[Any, Any, T]]) -> list[T]:
+    """Do all at once; the first error ends the others."""
+    if len(works) == 1:
+        return [await works[0]]
+    tasks = [asyncio.get_running_loop().create_task(work) for work in works]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()

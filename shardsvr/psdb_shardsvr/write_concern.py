@@ -1,0 +1,68 @@
+"""What the reply of a write says of its write concern."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, code_name
+from psdb_base.values import Document
+from psdb_server.arguments.fields import is_number
+from psdb_server.dispatch.command import RawReply, Reply, Request
+from psdb_server.dispatch.replies import document_elements
+
+
+def with_failure(reply: Reply, failure: Document | None) -> Reply:
+    """Return a write's reply with this `writeConcernError`, as it is for None."""
+    if failure is None:
+        return reply
+    if isinstance(reply, RawReply):
+        return RawReply(reply.elements + document_elements({"writeConcernError": failure}))
+    assert isinstance(reply, dict)
+    reply["writeConcernError"] = failure
+    return reply
+
+
+_NOT_TOLD: Final[dict[str, Document]] = {
+    "delete": {"n": 0}, "insert": {"n": 0}, "update": {"n": 0, "nModified": 0},
+}
+
+
+def answer(request: Request, reply: Reply, concern: Document) -> Reply:
+    """Return a write's reply: with `w: 0` a client is told neither counts nor errors."""
+    name = request.command.name
+    if concern.get("w") != 0 or name not in _NOT_TOLD:
+        return reply
+    if request.message.routed is not None or request.generic.routed is not None:
+        return reply  # the router needs to know
+    return dict(_NOT_TOLD[name])
+
+
+def failure(code: Code, message: str, concern: Document) -> Document:
+    """Return a `writeConcernError`."""
+    shown = {
+        "w": concern.get("w", 1), "wtimeout": int(concern.get("wtimeout", 0)),
+        "provenance": "clientSupplied",
+    }
+    return {
+        "code": int(code), "codeName": code_name(code), "errmsg": message,
+        "errInfo": {"writeConcern": shown},
+    }
+
+
+def unknown(w: str | Document, concern: Document) -> Document:
+    """Return the failure of a mode that is not set, or of tags that no member has."""
+    if type(w) is dict:
+        tag = next(iter(w))
+        return failure(Code.NO_SUCH_KEY, f"No replica set tag key {tag} in config", concern)
+    message = f"No write concern mode named '{w}' found in replica set configuration"
+    return failure(Code.UNKNOWN_REPL_WRITE_CONCERN, message, concern)
+
+
+def on_one_member(concern: Document) -> Document | None:
+    """Tell why a write concern cannot be met on one member, None when it can."""
+    w = concern.get("w", 1)
+    if is_number(w):
+        if int(w) <= 1:
+            return None
+        return failure(Code.UNSATISFIABLE_WRITE_CONCERN, "Not enough data-bearing nodes", concern)
+    return None if w == "majority" else unknown(w, concern)

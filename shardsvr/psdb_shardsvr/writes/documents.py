@@ -1,0 +1,172 @@
+"""Documents on their way in: `_id`, size, depth, names, server timestamps."""
+
+from __future__ import annotations
+
+import struct
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.int64 import Int64
+from bson.objectid import ObjectId
+from bson.regex import Regex
+
+from psdb_base import bson_codec, extjson
+from psdb_base.errors import Code, MongoError
+from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
+from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
+from psdb_base.values import UNDEFINED, Document, RawRegex
+from psdb_query.describe import type_name
+from psdb_server.arguments.empty_timestamps import filled
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+
+_INT32 = struct.Struct("<i")
+_ID_ELEMENT: Final = b"\x07_id\x00"
+_PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
+"""How documents begin whose `_id` is a number, string, binary, ObjectId or date."""
+_SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_STORED_MAX
+_KEPT_AS_IT_IS: Final = frozenset({Int64, bool, float, str})
+_EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
+
+
+def check_id(value: Any) -> None:
+    """Raise for an `_id` that may not be stored."""
+    kind = type(value)
+    if kind is ObjectId or kind is int or kind is str:
+        return
+    if kind in (list, Regex, RawRegex) or value is UNDEFINED:
+        raise MongoError(
+            Code.INVALID_ID_FIELD, f"The '_id' value cannot be of type {type_name(value)}"
+        )
+    if kind is dict:
+        name = _dollar_name(value)
+        if name is not None:
+            raise MongoError(
+                Code.DOLLAR_PREFIXED_FIELD_NAME,
+                f"_id fields may not contain '$'-prefixed fields: {name} is not valid for storage.",
+            )
+
+
+def _dollar_name(value: Any) -> str | None:
+    """Return a name that begins with `$`, at any depth, other than those that a DBRef begins with.
+
+    A DBRef is `$ref`, a string, and `$id`; then perhaps `$db`, a string, and fields of any name.
+    """
+    items = list(value.items()) if type(value) is dict else [("", one) for one in value]
+    names = [name for name, _ in items[:2]]
+    if names == ["$ref", "$id"] and type(value["$ref"]) is str:
+        del items[:2]
+        if items and items[0][0] == "$db" and type(items[0][1]) is str:
+            del items[0]
+    for name, within in items:
+        if name.startswith("$"):
+            return name
+        found = _dollar_name(within) if type(within) in (dict, list) else None
+        if found is not None:
+            return found
+    return None
+
+
+def prepare_insert(
+    member: Member, raw: bytes, *, fills: bool = True
+) -> tuple[bytes, Document]:
+    """Check a document to be inserted and give it its `_id` in front.
+
+    Args:
+        member: Gives `_id` and time.
+        raw: The document.
+        fills: Empty timestamps stand for now.
+
+    Returns:
+        The bytes to store and the decoded document.
+
+    Raises:
+        MongoError: 2, 15, 22, 52, 53 for a document that may not be stored.
+
+    """
+    if len(raw) > DOCUMENT_BYTES_MAX:
+        raise too_large(len(raw), "object to insert too large")
+    document = bson_codec.decode(raw)
+    bson_codec.check_depth(raw, NESTING_STORED_MAX)
+    first = next(iter(document), None)
+    if first != "_id":
+        raw = _with_id_first(member, raw, document)
+        document = bson_codec.decode(raw)
+    check_id(document["_id"])
+    if fills and b"\x11" in raw:
+        whole = filled(document, member.clock)
+        if whole is not document:
+            raw, document = bson_codec.encode(whole), whole
+    if len(raw) > DOCUMENT_BYTES_MAX:
+        raise too_large(len(raw), "object to insert too large")
+    return raw, document
+
+
+def as_it_is(raw: bytes) -> tuple[Document, bytes] | None:
+    """Return a small document and its JSON, if `prepare_insert` would leave it alone."""
+    if raw[4:9] not in _PLAIN_IDS:
+        return None
+    if len(raw) > _SHALLOW_BYTES:
+        bson_codec.check_depth(raw, NESTING_STORED_MAX)
+    document = bson_codec.decode_exactly(raw)
+    line = None if document is None else extjson.simple_line(raw, document)
+    if document is None or line is None or (0x11 in raw and _EMPTY_TIMESTAMP in line):
+        return None
+    return document, line
+
+
+def as_they_are(
+    raws: list[bytes], decoded: list[Document] | None = None
+) -> tuple[list[Document], list[bytes]] | None:
+    """Return documents and their JSON, if `prepare_insert` would leave all of them alone."""
+    joined = b"".join(raws)
+    if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
+        return None
+    found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX, decoded)
+    if found is None or (b"\x11" in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
+        return None
+    return found
+
+
+def too_large(size: int, what: str) -> MongoError:
+    """Return the error for a document over 16 MiB."""
+    return MongoError(
+        Code.BSON_OBJECT_TOO_LARGE,
+        f"{what}. size in bytes: {size}, max size: {DOCUMENT_BYTES_MAX}",
+    )
+
+
+def _with_id_first(member: Member, raw: bytes, document: Document) -> bytes:
+    """Move `_id` to the front, or make one; every other byte stays as it is."""
+    if "_id" not in document:
+        elements = _ID_ELEMENT + member.world.random.object_id().binary + raw[4:-1]
+    else:
+        elements = b""
+        for name, _kind, value_start, end in bson_codec.iterate(raw):
+            if name == "_id":
+                start = value_start - len(_ID_ELEMENT)
+                elements = raw[start:end] + raw[4:start] + raw[end:-1]
+                break
+    return _INT32.pack(len(elements) + 5) + elements + b"\x00"
+
+
+def prepare_update(document: Document, old: Document | None = None) -> tuple[bytes, Document]:
+    """Encode an updated document, checking what storage asks of it.
+
+    One that differs from `old` in simple values only is not decoded again, and shares the rest.
+    """
+    raw = bson_codec.encode(document)
+    if len(raw) > DOCUMENT_BYTES_MAX:
+        raise MongoError(
+            17419, f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}"
+        )
+    if old is not None:
+        for name, value in document.items():
+            if value is not old.get(name) and type(value) not in _KEPT_AS_IT_IS and not (
+                type(value) is int and -(2**31) <= value < 2**31
+            ):
+                break
+        else:
+            return raw, document
+    bson_codec.check_depth(raw, NESTING_STORED_MAX)
+    return raw, bson_codec.decode(raw)

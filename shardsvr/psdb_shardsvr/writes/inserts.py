@@ -1,0 +1,166 @@
+"""Inserting a batch of documents: `insert`, and the inserts of `bulkWrite`.
+
+A batch takes effect in write units without an await inside; between two of them the loop gets a
+turn, and the collection is looked up again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_shardsvr.catalog import timeseries
+from psdb_shardsvr.catalog.collections import check_uuid, collection_for_write, member_of
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.transactions.waiting import ended
+from psdb_shardsvr.writes import documents, units
+from psdb_shardsvr.writes.write_timeout import waiting
+from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_store.records.collection import Collection
+from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.write_unit import WriteUnit
+
+_OF_EACH: Final = frozenset(
+    {int(Code.COLLECTION_UUID_MISMATCH), int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW)}
+)
+"""What is wrong with a collection and told for each document, as an error of its own."""
+
+
+class InsertRun:
+    """Inserts documents in units, keeping count and errors by index.
+
+    Attributes:
+        done: How many of the documents it came to.
+        count: How many of them were inserted.
+        errors: Those that were not, by their place.
+
+    Args:
+        request: The command.
+        name: Collection name.
+        ordered: Stop at the first error.
+        validate: False with `bypassDocumentValidation`.
+        first: Number of the first document among the command's statements.
+
+    """
+
+    def __init__(
+        self, request: Request, name: str, writer: Writer, *, ordered: bool, validate: bool,
+        first: int = 0,
+    ) -> None:
+        self.request = request
+        self.member = member_of(request)
+        self.name = name
+        self.writer = writer
+        self.ordered = ordered
+        self.validate = validate
+        self.fills = not request.args.get("bypassEmptyTsReplacement", False)
+        self.first = first
+        self.done = 0
+        self.count = 0
+        self.errors: list[tuple[int, MongoError]] = []
+        self._claimed: ClaimedError | None = None
+        self._decoded: list[Document] | None = None
+
+    async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
+        """Insert all of `raws`; `decoded` is what `bson_codec.decode_at_once` made of them."""
+        member, request, self._decoded = self.member, self.request, decoded
+        while self.done < len(raws):
+            with waiting():
+                await member.engine.room()
+            try:
+                check_uuid(request, request.db, self.name)
+                collection = await collection_for_write(member, request.db, self.name, request.op)
+                check_uuid(request, request.db, self.name)
+            except MongoError as error:
+                if error.code not in _OF_EACH:
+                    raise
+                self._refuse(error, len(raws))
+                return
+            self.done, stopped = self._unit(collection, raws, self.done)
+            if self._claimed is not None:
+                claimed, self._claimed = self._claimed, None
+                await ended(request.op, claimed)
+            if stopped or self.done == len(raws):
+                return
+            await request.op.checkpoint(units.DOCUMENTS_MAX)
+
+    def _refuse(self, error: MongoError, end: int) -> None:
+        """Note an error for each document that is left, for the next alone where it ends all."""
+        last = self.done + 1 if self.writer.failed(error) or self.ordered else end
+        self.errors += [(position, error) for position in range(self.done, last)]
+        self.done = last
+
+    def _unit(self, collection: Collection, raws: list[bytes], position: int) -> tuple[int, bool]:
+        """Insert one unit's worth; return the next position and whether to stop."""
+        member, writer = self.member, self.writer
+        env = member.env() if self.validate and collection.options.get("validator") else None
+        stop, size = False, 0
+        end = min(position + units.DOCUMENTS_MAX, len(raws))
+        scope = member.sharding.versions.scope(self.request, self.name)
+        scope.check()
+        owned = scope.ownership
+        with writer.unit() as unit:
+            if env is None and self._at_once(unit, collection, raws[position:end], owned):
+                position = end
+            while position < end and size < units.BYTES_MAX:
+                raw = raws[position]
+                size += len(raw)
+                try:
+                    if writer.retryable and writer.result(self.first + position) is not None:
+                        self.count += 1
+                    else:
+                        raw, document = documents.prepare_insert(member, raw, fills=self.fills)
+                        if owned is not None and not owned.owns(document):
+                            raise not_owned(owned.ns)
+                        if env is not None:
+                            member.validators.check(collection, document, env)
+                        if collection.is_timeseries:
+                            timeseries.check_measurement(collection, document)
+                        unit.insert(collection, raw, document)
+                        writer.record(unit, self.first + position, {"n": 1})
+                        self.count += 1
+                except ClaimedError as claimed:
+                    self._claimed = claimed
+                    break
+                except MongoError as error:
+                    if error.code in INTERRUPTION_CODES:
+                        raise
+                    self.errors.append((position, error))
+                    stop = writer.failed(error) or self.ordered
+                position += 1
+                if stop:
+                    break
+            writer.commit(unit)
+        return position, stop
+
+    def _at_once(
+        self, unit: Unit, collection: Collection, raws: list[bytes], owned: Ownership | None
+    ) -> bool:
+        """Insert the next documents as a batch; False, with nothing done, when one needs a look."""
+        numbers = self.writer.fresh_numbers(self.first + self.done, len(raws))
+        if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
+            return False
+        if len(raws) == 1 or sum(map(len, raws)) > units.BYTES_MAX:
+            return False
+        decoded = self._decoded and self._decoded[self.done : self.done + len(raws)]
+        found = documents.as_they_are(raws, decoded)
+        try:
+            if found is None or not (owned is None or all(map(owned.owns, found[0]))):
+                return False
+        except MongoError:
+            return False
+        if not unit.insert_all(collection, raws, *found):
+            return False
+        unit.statements(numbers, {"n": 1})
+        self.count += len(raws)
+        return True
+
+
+def not_owned(ns: str) -> MongoError:
+    """Return the error for a document that another shard owns: its sender is mistaken."""
+    return MongoError(
+        Code.STALE_CONFIG, f"a document of {ns} was sent to a shard that does not own it"
+    )

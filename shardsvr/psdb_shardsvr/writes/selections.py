@@ -1,0 +1,210 @@
+"""Which documents an update or a deletion touches: compiled, found, and still as they were found.
+
+Between the look at a record and its change there is no await. What was found before one is looked
+at again, and so is its collection, which may have been dropped or renamed.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Final
+
+from bson.regex import Regex
+
+from psdb_base import order
+from psdb_base.values import MISSING, Document, RawRegex
+from psdb_query.context import CompileContext, Env
+from psdb_query.filters import Filter, compile_filter
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.collections import check_writable_name, member_of, not_on_view, ready
+from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query, split_natural
+from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.writes import units
+from psdb_store.records.collection import Collection, Record
+from psdb_store.records.states import State
+
+
+@dataclass(slots=True)
+class Selection:
+    """Which documents a statement touches, compiled."""
+
+    spec: Document
+    context: CompileContext
+    env: Env
+    scope: Scope
+    collation: Document | None = None
+    hint: Any = None
+    sorter: Any = None
+    multi: bool = False
+    _filter: Filter | None = None
+
+    @property
+    def filter(self) -> Filter:
+        """The filter; that of a single `_id` is compiled when it is needed, which is seldom."""
+        if self._filter is None:
+            own = compile_filter(self.spec, self.context)
+            self._filter = self.scope.guarded(own, writes=not self.multi)
+        return self._filter
+
+
+def compile_selection(
+    request: Request,
+    name: str,
+    spec: Document,
+    *,
+    collation: Document | None = None,
+    hint: Any = None,
+    sort: Document | None = None,
+    let: Document | None = None,
+    variables: tuple[str, ...] = (),
+    multi: bool = False,
+) -> Selection:
+    """Compile the query part of a write statement.
+
+    Args:
+        request: The command.
+        name: Collection name.
+        spec: The filter.
+        collation: Collation document; None for the collection's own.
+        hint: Index name or key pattern or None.
+        sort: Sort document or None.
+        let: The command's `let`.
+        variables: Names of further variables the update's expressions see.
+        multi: All matching documents are meant.
+
+    """
+    member = member_of(request)
+    if collation is None:
+        collection = member.collection(request.op, request.db, name)
+        collation = None if collection is None else collection.options.get("collation")
+    context = member.context(
+        collation, let, api_strict=request.generic.api_strict, scripts=True
+    )
+    if variables:
+        context = context.binding(*variables)
+    env = member.env(let, request.op)
+    sort, hint = split_natural(sort, hint)
+    sorter = None
+    if sort:
+        from psdb_query.sorting import compile_sort
+
+        sorter = compile_sort(sort, context)
+    scope = member.sharding.versions.scope(request, name)
+    scope.check()
+    selection = Selection(spec, context, env, scope, collation, hint, sorter, multi)
+    if len(spec) != 1 or type(spec.get("_id", MISSING)) in _TO_BE_CHECKED:
+        _ = selection.filter  # what is wrong with it is told before anything is done
+    return selection
+
+
+async def writable(request: Request, name: str) -> Collection | None:
+    """Return a collection when it may be written to, None when there is none of the name."""
+    check_writable_name(request.db, name)
+    collection = await ready(member_of(request), request.db, name, request.op)
+    if collection is not None and collection.is_view:
+        raise not_on_view(collection)
+    return collection
+
+
+def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
+    """Open an execution over the documents a statement selects."""
+    plan = plan_query(Query(
+        state, selection.filter, selection.env, sort=selection.sorter, hint=selection.hint,
+        limit=limit, collation=selection.context.collation,
+    ))
+    return plan.open()
+
+
+async def latest_matches(
+    request: Request, collection: Collection, selection: Selection, execution: AnyExecution
+) -> list[Record]:
+    """Return the next records of an execution as they are now, those that still match."""
+    found: list[Record] = []
+    records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
+    member = member_of(request)
+    if selection.filter.is_scripted and not still_writable(request, collection):
+        if await writable(request, collection.name) is not collection:
+            return []
+    state = member.state_of(request.op, collection)
+    for record in records:
+        latest = state.get(record.rid)
+        if latest is record or (latest is not None and execution.matches(latest)):
+            found.append(latest)
+    return found
+
+
+def still_matching(
+    collection: Collection, execution: AnyExecution, records: list[Record]
+) -> list[Record]:
+    """Return records that were found before a wait as they are now, those that still match."""
+    latest = [collection.get(record.rid) for record in records]
+    return [record for record in latest if record is not None and execution.matches(record)]
+
+
+def point_record(state: State, selection: Selection) -> tuple[bool, Record | None]:
+    """Look a document up by `_id` when the filter is just that.
+
+    Returns:
+        Whether the filter is an `_id` equality, and the record if there is one.
+
+    """
+    spec = selection.spec
+    if len(spec) != 1 or selection.hint is not None or selection.context.collation is not None:
+        return False, None
+    value = spec.get("_id", MISSING)
+    if value is MISSING or type(value) in NOT_POINTS or not _is_plain_point(state.collection):
+        return False, None
+    return True, state.by_id(order.key(value))
+
+
+async def first_match(
+    request: Request, collection: Collection, selection: Selection
+) -> Record | None:
+    """Find the first document a statement selects.
+
+    There is no await between the look at the record and this coroutine's return, so the caller
+    may change the record at once. None also when the collection was dropped meanwhile.
+    """
+    member = member_of(request)
+    state = member.state_of(request.op, collection)
+    is_point, record = point_record(state, selection)
+    if is_point:
+        request.op.by_id = record is not None
+    if is_point and selection.scope.shows_all:
+        return record
+    while True:
+        execution = matching(state, selection, limit=1)
+        request.op.ran(execution)
+        while not execution.done:
+            for record in await next_records(execution, request.op, 1):
+                # A blocking sort may have held it over a yield: then look again.
+                if state.get(record.rid) is record and still_writable(request, collection):
+                    return record
+                if await writable(request, collection.name) is not collection:
+                    return None
+                return await first_match(request, collection, selection)
+            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            if not still_writable(request, collection):
+                break
+        else:
+            return None
+        current = await writable(request, collection.name)
+        if current is not collection:
+            return None
+
+
+def still_writable(request: Request, collection: Collection) -> bool:
+    """Tell whether a collection that was looked up may be written to without a further look."""
+    return (
+        collection.busy is None
+        and member_of(request).collection(request.op, request.db, collection.name) is collection
+    )
+
+
+NOT_POINTS: Final = (dict, list, type(None), Regex, RawRegex)
+"""Types of values that `{_id: value}` does not look up as they are."""
+_TO_BE_CHECKED: Final = (*NOT_POINTS, type(MISSING))
+
+
+def _is_plain_point(collection: Collection) -> bool:
+    return "collation" not in collection.options and not collection.is_timeseries

@@ -1,0 +1,363 @@
+"""One update statement: of `update`, `findAndModify` and `bulkWrite`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import MISSING, Document
+from psdb_query.context import CompileContext
+from psdb_query.updates import Update, check_id, compile_update
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog import timeseries
+from psdb_shardsvr.catalog.collections import collection_for_write, member_of
+from psdb_shardsvr.member import Member
+from psdb_shardsvr.outcomes import Outcomes
+from psdb_shardsvr.sharding import key_change
+from psdb_shardsvr.transactions.waiting import ended
+from psdb_shardsvr.writes import documents, units
+from psdb_shardsvr.writes.selections import (
+    Selection,
+    first_match,
+    latest_matches,
+    matching,
+    still_matching,
+    still_writable,
+    writable,
+)
+from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, worth_retrying
+from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_store.records.collection import Collection, Record
+from psdb_store.transactions.write_intents import ClaimedError
+
+
+@dataclass(slots=True)
+class UpdateResult:
+    """What one update statement did.
+
+    Attributes:
+        leaving: A document that it has taken out here, and that belongs to another shard now.
+
+    """
+
+    matched: int = 0
+    modified: int = 0
+    upserted_id: Any = MISSING
+    before: Document | None = None
+    after: Document | None = None
+    leaving: Document | None = None
+
+
+def compile_update_statement(
+    statement: Document, context: CompileContext
+) -> Update:
+    """Compile the update part (`u`, `arrayFilters`, `c`, `upsertSupplied`) of a statement."""
+    spec = statement["u"]
+    if type(spec) not in (dict, list):
+        raise MongoError(
+            Code.FAILED_TO_PARSE, "Update argument must be either an object or an array"
+        )
+    constants = statement.get("c")
+    if constants is not None and type(spec) is not list:
+        raise MongoError(
+            51198, "Constant values may only be specified for pipeline updates"
+        )
+    supplied = bool(statement.get("upsertSupplied"))
+    if supplied and not statement.get("upsert"):
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "cannot specify 'upsertSupplied: true' for a non-upsert operation",
+        )
+    return compile_update(
+        spec, context, array_filters=statement.get("arrayFilters"), constants=constants,
+        upsert_supplied=supplied,
+    )
+
+
+async def update_statement(
+    request: Request,
+    name: str,
+    selection: Selection,
+    update: Update,
+    *,
+    multi: bool,
+    upsert: bool,
+    writer: Writer,
+    index: int,
+    validate: bool = True,
+    keep_images: bool = False,
+) -> UpdateResult:
+    """Run one update statement.
+
+    Args:
+        request: The command.
+        name: Collection name.
+        selection: Which documents.
+        update: What to do to them.
+        multi: All that match, not the first.
+        upsert: Insert when none matches.
+        writer: What it writes through.
+        index: The statement's index.
+        validate: False with `bypassDocumentValidation`.
+        keep_images: Return the document before and after (findAndModify).
+
+    """
+    attempts = ATTEMPTS_MAX if upsert and not multi else 1
+    while True:
+        attempts -= 1
+        try:
+            return await _update_once(
+                request, name, selection, update, multi=multi, upsert=upsert, writer=writer,
+                index=index, validate=validate, keep_images=keep_images,
+            )
+        except ClaimedError as claimed:
+            attempts += 1
+            await ended(request.op, claimed)
+        except MongoError as error:
+            if not attempts or not worth_retrying(
+                selection.filter.tree, selection.context.collation, error
+            ):
+                raise
+        await request.op.checkpoint(units.DOCUMENTS_MAX)
+
+
+async def _update_once(
+    request: Request, name: str, selection: Selection, update: Update, *, multi: bool,
+    upsert: bool, writer: Writer, index: int, validate: bool, keep_images: bool,
+) -> UpdateResult:
+    member, db, op = member_of(request), request.db, request.op
+    if upsert:
+        collection: Collection | None = await collection_for_write(member, db, name, op)
+    else:
+        collection = await writable(request, name)
+    result = UpdateResult()
+    if collection is not None and collection.is_timeseries:
+        timeseries.check_update(
+            collection, selection.spec, update, multi=multi, upsert=upsert
+        )
+    if collection is not None:
+        runner = _Updater(
+            member, collection, selection, update, result, writer,
+            validate=validate, multi=multi,
+        )
+        if multi:
+            selection.scope.check()
+            await member.sharding.sections.multi_write(collection.ns, lambda: runner.many(request))
+        else:
+            record = await runner.first(request)
+            selection.scope.check()
+            if record is not None:
+                runner.one(record, index, keep_images=keep_images)
+    if result.matched or not upsert:
+        return result
+    document = selection.scope.supplied
+    if document is None:
+        document = await Outcomes(update, selection.context, selection.env).upsert(
+            request.op, selection.spec, member.world.random.object_id
+        )
+    collection = await collection_for_write(member, db, name, op)
+    _upsert(
+        member, collection, selection, document, result, writer, index,
+        validate=validate, keep_images=keep_images,
+    )
+    return result
+
+
+class _Updater:
+    """Applies one compiled update to records."""
+
+    def __init__(
+        self, member: Member, collection: Collection, selection: Selection, update: Update,
+        result: UpdateResult, writer: Writer, *, validate: bool, multi: bool = False,
+    ) -> None:
+        self.writer = writer
+        self.multi = multi
+        self.member = member
+        self.collection = collection
+        self.selection = selection
+        self.update = update
+        self.result = result
+        self.validate = validate and bool(collection.options.get("validator"))
+        self.outcomes = Outcomes(update, selection.context, selection.env)
+
+    async def first(self, request: Request) -> Record | None:
+        """Find the first match, ready to be written; see `first_match`."""
+        collection, outcomes = self.collection, self.outcomes
+        record = await first_match(request, collection, self.selection)
+        while record is not None and outcomes.lacks(record):
+            await outcomes.prepare(request.op, [record])
+            if not await self._is_there(request):
+                return None
+            if self.member.state_of(request.op, collection).get(record.rid) is not record:
+                record = await first_match(request, collection, self.selection)
+        return record
+
+    async def _is_there(self, request: Request) -> bool:
+        """Wait until the collection may be written; tell whether it is still the same."""
+        if still_writable(request, self.collection):
+            return True
+        current = await writable(request, self.collection.name)
+        return current is self.collection
+
+    def one(self, record: Record, index: int, *, keep_images: bool) -> None:
+        """Update one record."""
+        result, writer = self.result, self.writer
+        with writer.unit() as unit:
+            before, after = self.apply(unit, record)
+            if keep_images:
+                result.before, result.after = before, after
+            if writer.retryable:
+                writer.record(unit, index, update_record(result, keep_images=keep_images))
+            writer.commit(unit)
+
+    async def many(self, request: Request) -> None:
+        """Update all that match, each once, in units."""
+        state = self.member.state_of(request.op, self.collection)
+        execution = matching(state, self.selection, limit=None)
+        request.op.ran(execution)
+        seen: set[int] = set()
+        while True:
+            found = await latest_matches(request, self.collection, self.selection, execution)
+            batch = [record for record in found if record.rid not in seen]
+            if not batch and execution.done:
+                return
+            seen.update(record.rid for record in batch)
+            while batch:
+                ready, batch = await self._prepared(request, execution, batch)
+                done, claimed = self._write(ready)
+                if claimed is not None:
+                    await ended(request.op, claimed)
+                    if not await self._is_there(request):
+                        return
+                    batch = still_matching(self.collection, execution, ready[done:] + batch)
+            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            current = await writable(request, self.collection.name)
+            if current is not self.collection:
+                return
+
+    async def _prepared(
+        self, request: Request, execution: Any, records: list[Record]
+    ) -> tuple[list[Record], list[Record]]:
+        """Return the records that may be written at once, and those that changed meanwhile."""
+        outcomes = self.outcomes
+        if not any(map(outcomes.lacks, records)):
+            return records, []
+        await outcomes.prepare(request.op, records)
+        if not await self._is_there(request):
+            return [], []
+        state = self.member.state_of(request.op, self.collection)
+        ready, again = [], []
+        for record in records:
+            latest = state.get(record.rid)
+            if latest is record and not outcomes.lacks(record):
+                ready.append(record)
+            elif latest is record or (latest is not None and execution.matches(latest)):
+                again.append(latest)
+        return ready, again
+
+    def _write(self, records: list[Record]) -> tuple[int, ClaimedError | None]:
+        """Update records in one unit; what was done before an error stays.
+
+        Returns how many were done, and what stands in the way of the next one, if that is a
+        transaction.
+        """
+        unit = self.writer.unit()
+        try:
+            for done, record in enumerate(records):
+                mark, matched = unit.savepoint(), self.result.matched
+                try:
+                    self.apply(unit, record)
+                except MongoError as error:
+                    unit.rollback_to(mark)
+                    if isinstance(error, ClaimedError):
+                        self.result.matched = matched
+                        return done, error
+                    raise
+        finally:
+            self.writer.commit(unit)
+        return len(records), None
+
+    def apply(self, unit: Unit, record: Record) -> tuple[Document, Document]:
+        """Update one record inside a unit; return the document before and after."""
+        selection = self.selection
+        old, new = self.outcomes.take(record, position_finder(selection, self.update))
+        self.result.matched += 1
+        if new is old:
+            return old, old
+        raw, new = documents.prepare_update(new)
+        if raw == record.raw and self.update.kind == "operators":
+            return old, old
+        leaves = key_change.takes_away(
+            selection.scope, old, new, multi=self.multi, writer=self.writer
+        )
+        if self.validate:
+            self.member.validators.check(self.collection, new, selection.env, old)
+        if leaves:
+            unit.delete(self.collection, record)
+            self.result.leaving = new
+        else:
+            unit.update(
+                self.collection, record, raw, new, old, kind=self.update.kind,
+                along=self.update.along,
+            )
+        self.result.modified += 1
+        return old, new
+
+
+def position_finder(
+    selection: Selection, update: Update
+) -> Callable[[Document], str | None] | None:
+    """Return what finds the array element that `$` stands for, None if the update has none."""
+    if not update.needs_position:
+        return None
+    return lambda document: selection.filter.match_position(document, selection.env)
+
+
+def _upsert(
+    member: Member, collection: Collection, selection: Selection, document: Document,
+    result: UpdateResult, writer: Writer, index: int, *, validate: bool, keep_images: bool,
+) -> None:
+    """Insert the document an upsert makes."""
+    check_id(document["_id"])
+    raw, document = documents.prepare_update(document)
+    if validate and collection.options.get("validator"):
+        member.validators.check(collection, document, selection.env)
+    selection.scope.check()
+    owned = selection.scope.ownership
+    if owned is not None and not owned.owns(document):
+        raise MongoError(
+            Code.WOULD_CHANGE_OWNING_SHARD,
+            f"the document that an upsert on {owned.ns} makes belongs to another shard",
+        )
+    with writer.unit() as unit:
+        unit.insert(collection, raw, document, upsert=True)
+        result.upserted_id = document["_id"]
+        result.after = document
+        if writer.retryable:
+            writer.record(unit, index, update_record(result, keep_images=keep_images))
+        writer.commit(unit)
+
+
+def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
+    """Return what the log keeps of an update statement's result."""
+    record: Document = {"n": result.matched, "nModified": result.modified}
+    if result.upserted_id is not MISSING:
+        record["n"] = 1
+        record["upserted"] = result.upserted_id
+    if keep_images:
+        record["before"] = result.before
+        record["after"] = result.after
+    return record
+
+
+def update_from_record(record: Document) -> UpdateResult:
+    """Return the result a retried update statement had the first time."""
+    result = UpdateResult(record["n"], record["nModified"])
+    if "upserted" in record:
+        result.upserted_id = record["upserted"]
+        result.matched = 0
+    result.before = record.get("before")
+    result.after = record.get("after")
+    return result

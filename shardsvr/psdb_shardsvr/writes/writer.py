@@ -1,0 +1,183 @@
+"""What the statements of a command write through.
+
+A statement gets a writer and never opens a write unit by itself, so what becomes of its effects is
+decided once, where the command begins:
+
+- `Writer`: each unit is an entry of the log at once;
+- `RetryableWriter`: the same, and the entry holds the statements' results. A client that saw no
+  answer sends the same `lsid`, `txnNumber` and statement again; its answer is read from the
+  session's record and nothing is executed (drivers' "Retryable Writes" specification).
+
+- `TransactionWriter`: nothing is an entry before the transaction is committed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import TypeAlias
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.collections import member_of
+from psdb_store.engine import Engine, WriteUnit
+from psdb_store.transactions.transaction import Transaction
+
+Unit: TypeAlias = WriteUnit | Transaction
+"""What a statement's effects go into."""
+
+
+class Writer:
+    """Writes at once.
+
+    Args:
+        engine: Where.
+        by: Who writes, as the log names it; see `Engine.unit`.
+
+    Attributes:
+        retryable: Each statement has its effect once, however often it is sent.
+        all_or_nothing: After an error no other statement may follow.
+
+    """
+
+    __slots__ = ("_by", "_engine")
+    retryable = False
+    all_or_nothing = False
+
+    def __init__(self, engine: Engine, by: str) -> None:
+        self._engine = engine
+        self._by = by
+
+    def unit(self) -> Unit:
+        """Begin a unit: no `await` may come before `commit`."""
+        return self._engine.unit(self._by)
+
+    def result(self, index: int) -> Document | None:  # noqa: ARG002 -- see `RetryableWriter`
+        """Return the answer that the statement at `index` had when it was executed before."""
+        return None
+
+    def record(self, unit: Unit, index: int, result: Document) -> None:
+        """Put a statement's result beside its effects."""
+
+    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:  # noqa: ARG002
+        """Return the ids to note some statements under; None when each has to be looked at."""
+        return ()
+
+    def commit(self, unit: Unit) -> None:
+        """End a unit."""
+        assert type(unit) is WriteUnit, "made by `unit`"
+        unit.commit()
+
+    def failed(self, error: MongoError) -> bool:  # noqa: ARG002 -- see `TransactionWriter`
+        """Take note of a statement's error; tell whether no other statement may follow."""
+        return self.all_or_nothing
+
+
+class RetryableWriter(Writer):
+    """Writes at once, for a command with a transaction number."""
+
+    __slots__ = ("_fresh", "_history", "_numbers", "_request", "_session", "_txn_number")
+    retryable = True
+
+    def __init__(self, request: Request, txn_number: int) -> None:
+        engine = member_of(request).engine
+        super().__init__(engine, request.command.name)
+        session = request.generic.lsid
+        assert session is not None, "a transaction number without a session was refused"
+        self._session = session
+        self._txn_number = txn_number
+        self._numbers = request.generic.stmt_ids
+        self._request = request
+        self._fresh = False
+        self._history: dict[int, Document] = {}
+        member_of(request).transactions.enter_write(session, txn_number)
+        known = engine.sessions.get(session)
+        if known is None:
+            return
+        if txn_number < known.txn_number:
+            raise MongoError(
+                Code.TRANSACTION_TOO_OLD,
+                f"Retryable write with txnNumber {txn_number} is prohibited on session "
+                f"{Binary(session.id, 4).as_uuid()} because a newer retryable write with "
+                f"txnNumber {known.txn_number} has already started on this session.",
+            )
+        if txn_number == known.txn_number:
+            numbers = self._numbers or (0, inf)
+            self._history = known.results_about(min(numbers), max(numbers))
+
+    def _number(self, index: int) -> int:
+        """Return the statement id of the statement at `index`."""
+        if self._numbers is None:
+            return index
+        if index >= len(self._numbers):
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                "Number of statement ids must match the number of batch entries",
+            )
+        return self._numbers[index]
+
+    def result(self, index: int) -> Document | None:
+        """Return the answer that the statement at `index` had when it was executed before."""
+        return self._history.get(self._number(index))
+
+    def record(self, unit: Unit, index: int, result: Document) -> None:
+        """Put a statement's result into the entry that holds its effects."""
+        unit.statement(self._number(index), result)
+        self._fresh = True
+
+    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:
+        """Return the ids of some statements, unless the command was sent before."""
+        numbers = range(first + count) if self._numbers is None else self._numbers
+        if self._history or len(numbers) < first + count or self._request.node.fail_points.active:
+            return None
+        return numbers[first : first + count]
+
+    def commit(self, unit: Unit) -> None:
+        """Append the unit's entry, with the session."""
+        points = self._request.node.fail_points
+        if points.active and self._fresh:
+            shown = f"{self._session.id.hex()}:{self._txn_number}"
+            points.on_transactional_write(self._request.connection, shown)
+        assert type(unit) is WriteUnit, "made by `unit`"
+        unit.commit(lsid=self._session, txn_number=self._txn_number)
+
+
+class TransactionWriter(Writer):
+    """Stages, for a command that is part of a transaction."""
+
+    __slots__ = ("_transaction",)
+    all_or_nothing = True
+
+    def __init__(self, transaction: Transaction) -> None:
+        self._transaction = transaction
+
+    def unit(self) -> Unit:
+        """Return what stages: it has the methods of a unit."""
+        return self._transaction
+
+    def commit(self, unit: Unit) -> None:
+        """Leave what is staged as it is: the transaction's commit carries it out."""
+
+    def failed(self, error: MongoError) -> bool:
+        """End the transaction, as any error does.
+
+        Where the routing is stale the whole command has to fail: its router would go on with what
+        is left, and what it did before is gone.
+        """
+        self._transaction.end()
+        if error.code in (Code.STALE_CONFIG, Code.STALE_DB_VERSION):
+            raise error
+        return self.all_or_nothing
+
+
+def writer_of(request: Request) -> Writer:
+    """Return the writer of a command's statements; 225 for a number that the session has left."""
+    if request.op.snapshot is not None:
+        return TransactionWriter(request.op.snapshot)
+    txn_number = request.generic.txn_number
+    if txn_number is None or request.generic.lsid is None:
+        return Writer(member_of(request).engine, request.command.name)
+    return RetryableWriter(request, txn_number)

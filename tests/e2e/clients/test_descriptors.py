@@ -1,0 +1,41 @@
+"""A server whose limit of open files is small: clients are turned away, files open all the same."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from pymongo import MongoClient
+
+from support.replication_kit import until
+from support.servers import Server
+
+LIMIT = 256
+
+
+def test_a_storm_of_clients_leaves_the_files_alone(tmp_path: Path) -> None:
+    server = Server.up(tmp_path / "db")
+    server.open_files_max = LIMIT
+    with server, MongoClient(server.uri) as client, ExitStack() as stack:
+        client.d.c.insert_one({"_id": 0})
+        for _ in range(2 * LIMIT):
+            stack.enter_context(socket.create_connection(("127.0.0.1", server.port)))
+        connections = until(lambda: full(client))  # the last ones may wait to be accepted
+        assert connections["current"] == int(LIMIT * 0.8)
+        for number in range(1, 4):
+            client.d[f"c{number}"].insert_one({"_id": 0})
+            client.admin.command("fsync")  # a checkpoint: every collection gets a file
+        stack.close()
+        until(lambda: client.admin.command("serverStatus")["connections"]["available"] > LIMIT / 2)
+        client.d.c.insert_one({"_id": 1})
+    with server, MongoClient(server.uri) as client:
+        assert client.d.c.count_documents({}) == 2
+        assert len(client.d.list_collection_names()) == 4
+
+
+def full(client: MongoClient[dict[str, Any]]) -> dict[str, int] | None:
+    """Return the figures of the connections when there is room for none."""
+    connections: dict[str, int] = client.admin.command("serverStatus")["connections"]
+    return None if connections["available"] else connections

@@ -1,0 +1,185 @@
+"""Memory comes back: no cyclic garbage, nothing kept of what is gone, and a size that stays."""
+
+from __future__ import annotations
+
+import json
+import platform
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pymongo import MongoClient
+
+from psdb.testing import ShardedCluster
+from support.memory_kit import ProbedServer, Visitors
+from support.servers import Server
+
+MIB = 2**20
+
+
+def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedServer]]:
+    """Start servers of a kind; return the address for clients and those that are looked at."""
+    if kind == "up":
+        path = folder / "up"
+        up = stack.enter_context(ProbedServer(["up", "--dbpath", str(path)], path))
+        return up.uri, [up]
+    path = folder / "member"
+    member = ProbedServer(["shardsvr", "--dbpath", str(path)], path)
+    if kind == "replica set":
+        member.arguments += ["--replSet", "rs0"]
+    stack.enter_context(member)
+    address = f"127.0.0.1:{member.port}"
+    if kind == "member":
+        return f"{member.uri}?directConnection=true", [member]
+    if kind == "replica set":
+        with MongoClient(member.uri, directConnection=True) as client:
+            client.admin.command(
+                "replSetInitiate", {"_id": "rs0", "members": [{"_id": 0, "host": address}]}
+            )
+        return f"{member.uri}?replicaSet=rs0", [member]
+    config = stack.enter_context(
+        Server(["configsvr", "--dbpath", str(folder / "config")], folder / "config")
+    )
+    router = stack.enter_context(
+        ProbedServer(["router", "--configdb", f"127.0.0.1:{config.port}"], folder / "router")
+    )
+    with MongoClient(router.uri) as client:
+        client.admin.command("addShard", address)
+    return router.uri, [router, member]
+
+
+@pytest.mark.parametrize(
+    ("kind", "size"),
+    [
+        pytest.param("up", 1_000_000, marks=pytest.mark.long), ("member", 100_000),
+        ("replica set", 100_000), ("router", 100_000),
+    ],
+)
+def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) -> None:
+    """What failed is gone with its reply, and what a client had with its connection."""
+    with ExitStack() as stack:
+        uri, servers = start(stack, kind, tmp_path)
+        early = stack.enter_context(Visitors(uri))
+        early.round(size)  # what is imported late leaves some
+        for server in servers:
+            server.garbage()
+        with Visitors(uri) as visitors:
+            visitors.round(size)
+            visitors.round(size)
+        for server in servers:
+            found = server.garbage()
+            told = json.dumps(found, indent=1)
+            assert found["text_bytes"] == 0, told
+            assert not found["errors"], told
+            assert found["objects"] < 100, told
+
+
+BOUNDED = {
+    "Collection.dirty": "documents of config.changelog and config.migrationOutcomes",
+    "Journal._recent": "the newest 4 MiB of the log",
+    "KeptLines.recent": "the last 1024 lines of getLog",
+    "KeptLines.warnings": "the last 1024 warnings of getLog",
+    "KnownBodies._known": "512 bodies of small reads",
+    "KnownBody.parsed": "as KnownBodies._known",
+    "Operation": "the one that set a timer, which has its context",
+    "Precedent": "16 requests of each open connection",
+    "Precedent.body": "as Precedent",
+    "Record.doc": "as Collection.dirty",
+    "Versions._admitted": "what 10,000 unsharded collections rest on",
+    "psdb_base.namespaces._KNOWN_GOOD": "1024 legal names",
+}
+"""What may still name a collection that is gone, and what of it: it is a window, or small."""
+
+
+def use_and_drop(client: MongoClient[Any], name: str) -> None:
+    """Do to collections of a database what is kept by name, and have all of them go."""
+    db = client[name]
+    client.admin.command("enableSharding", name)
+    client.admin.command("shardCollection", f"{name}.sharded", key={"a": 1})
+    for place in ("sharded", "dropped", "renamed", "left"):
+        things = db[place]
+        things.create_index([("a", 1), ("b", 1)])
+        things.insert_many([{"a": a, "b": 1} for a in range(10)])
+        things.find_one({"a": 1, "b": {"$gt": 0}})
+        things.update_many({"b": 1}, {"$set": {"c": 1}})
+        things.count_documents({"a": {"$gt": 1}})
+    db.create_collection("checked", validator={"a": {"$gt": 0}})
+    db.checked.insert_one({"a": 1})
+    db.command("create", "view", viewOn="sharded", pipeline=[{"$match": {"a": 1}}])
+    list(db.left.aggregate([{"$lookup": {"from": "view", "as": "x", "pipeline": []}}]))
+    db.sharded.drop()
+    db.dropped.drop()
+    db.nothing.find_one({"a": 1})
+    db.renamed.rename("after")
+    client.drop_database(name)
+
+
+def test_nothing_is_kept_of_what_was_dropped(tmp_path: Path) -> None:
+    """No table by name, no cache and no list goes on about databases and collections."""
+    with ExitStack() as stack:
+        uri, servers = start(stack, "up", tmp_path)
+        with MongoClient(uri) as client:
+            for number in range(3):
+                use_and_drop(client, f"vanished{number}")
+            client.admin.command("fsync", 1)
+            found = servers[0].garbage()
+            assert not found["errors"], json.dumps(found, indent=1)
+            assert {place: n for place, n in found["kept"].items() if place not in BOUNDED} == {}
+
+
+@pytest.mark.long
+def test_memory_does_not_grow_with_what_was_done(fresh_server: Server) -> None:
+    """The rounds of `bench/memory.py`, with smaller messages."""
+    with Visitors(fresh_server.uri) as visitors:
+        for _ in range(3):
+            visitors.round(1_000_000)
+        before = fresh_server.resident_bytes()
+        for _ in range(4):
+            visitors.round(1_000_000)
+        deadline = time.monotonic() + 20
+        while fresh_server.resident_bytes() > before + 32 * MIB:
+            assert time.monotonic() < deadline, (before, fresh_server.resident_bytes())
+            time.sleep(0.1)
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other libraries cannot be told to")
+def test_the_memory_of_a_dropped_collection_goes_back_to_the_system(fresh_server):
+    with MongoClient(fresh_server.uri) as client:
+        empty = fresh_server.resident_bytes()
+        client.t.c.insert_many({"_id": n, "k": n, "name": f"user {n}"} for n in range(300_000))
+        client.admin.command("fsync")
+        taken = fresh_server.resident_bytes() - empty
+        client.t.c.drop()
+        deadline = time.monotonic() + 40
+        while (left := fresh_server.resident_bytes() - empty) > taken / 2:
+            assert time.monotonic() < deadline, (taken / MIB, left / MIB)
+            time.sleep(0.1)
+
+
+def test_connections_that_took_the_short_way_leave_nothing(tmp_path):
+    with ExitStack() as stack:
+        uri, servers = start(stack, "up", tmp_path)
+        for visits in (1, 20):
+            servers[0].garbage()
+            for _ in range(visits):
+                with MongoClient(uri) as client:
+                    for _ in range(5):
+                        client.t.c.find_one(client.t.c.insert_one({}).inserted_id)
+                        client.admin.command("ping")
+        assert servers[0].garbage()["objects"] < 20
+
+
+def test_a_router_reads_little_ahead_for_a_cursor_that_is_left_open():
+    with ShardedCluster() as cluster:
+        client = cluster.client()
+        client.admin.command("shardCollection", "t.c", key={"_id": "hashed"})
+        client.t.c.insert_many({"_id": n} for n in range(2000))
+        with client.t.c.find(batch_size=2) as cursor:
+            for _ in range(10):
+                next(cursor)
+            idle = client.admin.aggregate([{"$currentOp": {"idleCursors": True}}])
+            sent = [one["cursor"]["nDocsReturned"] for one in idle if one["type"] == "idleCursor"]
+            assert sent
+            assert max(sent) < 100

@@ -1,0 +1,68 @@
+"""`--metricsPort`: what Prometheus gets of a router and of members."""
+
+from __future__ import annotations
+
+import re
+import socket
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+import pytest
+from pymongo import MongoClient
+
+from e2e.cluster.up import Cluster, wait_until
+from psdb.launch.supervisor import free_port
+from support.servers import Server
+
+
+def figures(port: int) -> dict[str, float]:
+    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as reply:
+        assert reply.headers["Content-Type"].startswith("text/plain; version=0.0.4")
+        lines = reply.read().decode().splitlines()
+    found = (re.fullmatch(r"(\w+\{.*\}) (\S+)", line) for line in lines if line[0] != "#")
+    return {one[1]: float(one[2]) for one in found if one is not None}
+
+
+def test_a_router(tmp_path: Path) -> None:
+    port = free_port()
+    flags = ("--metricsPort", str(port), "--auth")
+    with Server.up(tmp_path / "data", *flags) as server, MongoClient(server.uri) as client:
+        inserts = 'mongodb_ss_opcounters{cl_role="mongos",legacy_op_type="insert"}'
+        before = figures(port)
+        client.admin.command("createUser", "ann", pwd="x", roles=["root"])
+        with MongoClient(server.uri, username="ann", password="x") as ann:
+            ann.test.things.insert_many([{}, {}, {}])
+        after = figures(port)
+        assert after['mongodb_up{cl_role="mongos"}'] == 1
+        assert after[inserts] == before[inserts] + 3
+        with pytest.raises(HTTPError):
+            urlopen(f"http://127.0.0.1:{port}/other", timeout=10)
+
+
+def two_free_ports() -> int:
+    """Return a free port whose successor is free too."""
+    while True:
+        with socket.socket() as one, socket.socket() as two, suppress(OSError, OverflowError):
+            one.bind(("127.0.0.1", 0))
+            port: int = one.getsockname()[1]
+            two.bind(("127.0.0.1", port + 1))
+            return port
+
+
+def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
+    port = two_free_ports()
+    flags = ("--replset", "rs0", "--replicas", "2", "--metricsPort", str(port))
+    with Cluster(tmp_path / "data", *flags):
+        for at, state in ((port, 1), (port + 1, 2)):
+            found = wait_until("the member knows both", partial(healthy, at))
+            assert f'mongodb_up{{cl_role="mongod",rs_nm="rs0",rs_state="{state}"}}' in found
+
+
+def healthy(port: int) -> dict[str, float] | None:
+    """Return a member's figures once it knows that all are well."""
+    found = figures(port)
+    health = [value for name, value in found.items() if "rs_members_health{" in name]
+    return found if health == [1, 1] else None

@@ -1,0 +1,51 @@
+"""Progress of long work: a bar for a person, lines for a log."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from psdb.cli.progress import Progress
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    now = [100.0]
+    monkeypatch.setattr("psdb.cli.progress.time.monotonic", lambda: now[0])
+    return now
+
+
+def test_a_person_sees_a_bar(clock: list[float]) -> None:
+    out = Terminal()
+    with Progress("psdb import", 4_000_000, out=out) as progress:
+        progress.add(1)
+        assert out.getvalue() == ""
+        clock[0] += 10
+        progress.reach(1_000_000)
+        clock[0] += 0.1  # too soon for another one
+        progress.add(5)
+        bar = "█" * 8 + "░" * 22
+        assert out.getvalue() == f"\r\x1b[K{bar}  25%  1.0 MB of 4.0 MB, 30 s left"
+    assert out.getvalue().endswith("\r\x1b[K")
+
+
+def test_a_log_gets_a_line_now_and_then(clock: list[float]) -> None:
+    out = io.StringIO()
+    with Progress("psdb export", 0, "documents", out=out) as progress:
+        for _ in progress.over(range(25)):
+            clock[0] += 1
+    assert out.getvalue() == "psdb export: 10 documents\npsdb export: 20 documents\n"
+
+
+def test_quiet_is_quiet(clock: list[float]) -> None:
+    out = Terminal()
+    with Progress("psdb import", 5, quiet=True, out=out) as progress:
+        clock[0] += 100
+        progress.add(3)
+    assert out.getvalue() == ""

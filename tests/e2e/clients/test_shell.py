@@ -1,0 +1,103 @@
+"""`psdb shell`: its words, and lambdas that become filters and are never executed."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+from bson.objectid import ObjectId
+from pymongo import MongoClient
+
+from psdb.shell.lambdas import LambdaError, compiled
+from support.servers import Server
+
+CARS: list[dict[str, Any]] = [
+    {"_id": n, "name": name, "price": price, "was": was, "tags": tags, "by": {"city": city}}
+    for n, (name, price, was, tags, city) in enumerate([
+        ("Fiat 500", 10, 12, ["red", "small"], "Turin"), ("Audi", 30, 30, [], "Ingolstadt"),
+        ("Mini (old)", 20, 5, ["small"], None), ("", 0, 0, ["r"], "Rome"),
+    ])
+]
+LAMBDAS = (
+    'lambda d: d["price"] > 10', "lambda d: 10 < d['price'] <= 20",
+    "lambda d: not d['price'] >= 20",
+    'lambda d: d["price"] < d["was"]', 'lambda d: d["price"] * 2 - 10 > d["was"]',
+    'lambda d: "red" in d["tags"]', 'lambda d: "r" in d["tags"]', 'lambda d: "i" in d["name"]',
+    'lambda d: "(old)" in d["name"] or d["name"] == "Audi"', 'lambda d: len(d["tags"]) == 1',
+    'lambda d: len(d["tags"]) > 0', 'lambda d: d["name"].startswith("Fiat")',
+    'lambda d: d["name"].endswith(")")', 'lambda d: d["name"]', 'lambda d: not d["tags"]',
+    'lambda d: d["by"]["city"] is None', 'lambda d: d["by"]["city"] in ("Rome", "Turin")',
+    'lambda d: d["price"] not in [10, 20] and d["was"]', 'lambda d: "tags" in d', "lambda d: True",
+    'lambda d: d.get("price") == 30', "lambda d: False", 'lambda d: d["tags"][0] == "small"',
+)
+
+
+def test_a_lambda_chooses_what_python_would(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.shell.cars.insert_many(CARS)
+        for text in LAMBDAS:
+            chooses = eval(text)
+            able = [car for car in CARS if car["tags"] or "[0]" not in text]
+            wanted = [car["_id"] for car in able if chooses(car)]
+            rows = client.shell.cars.find(compiled(text)).sort("_id")
+            assert [row["_id"] for row in rows] == wanted, text
+
+
+def test_values_in_lambdas() -> None:
+    assert compiled("lambda d: d.at >= datetime(2026, 1, 2)") == {
+        "at": {"$gte": datetime(2026, 1, 2, tzinfo=UTC)}
+    }
+    key = "65f0c0ffee0123456789abcd"
+    assert compiled(f"lambda d: d._id == ObjectId('{key}')") == {"_id": {"$eq": ObjectId(key)}}
+
+
+@pytest.mark.parametrize(("text", "why"), [
+    ("lambda d: open('/etc/passwd')", "nothing for: open('/etc/passwd')"),
+    ("lambda d: d['a'] > x", "x is neither the document d nor a value"),
+    ("lambda d: d['a'] > __import__('os').getpid()", "nothing for"),
+    ("lambda d: [x for x in d['a']]", "nothing for"), ("lambda: 1", "expected a lambda of one"),
+    ("lambda d: d['a'] >", "invalid syntax"), ("lambda d: datetime(1, 99, 1) == d.a", "month"),
+    ("lambda d: d['$where'] == 1", "nothing for"), ("lambda d: " + "not " * 5000 + "d", "nested"),
+])  # fmt: skip
+def test_what_has_no_counterpart_is_refused(text: str, why: str) -> None:
+    with pytest.raises(LambdaError) as told:
+        compiled(text)
+    assert why in str(told.value)
+
+
+def typed(server: Server, *lines: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, "-m", "psdb", "shell", server.uri], input="\n".join(lines), text=True,
+        capture_output=True, timeout=60,
+    )
+
+
+def test_every_word(server: Server) -> None:
+    done = typed(
+        server, "create words.cars", "insert [{_id: 1, name: 'Fiat', price: 10}, {name: 'Audi'}]",
+        'query lambda d: d["price"] < 20', "update 1 {price: 12}", "read 1", "list", "delete_doc 1",
+        "clear", "workers", "help",
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+    lines = done.stdout.splitlines()
+    assert lines[:2] == ["made words.cars", "inserted 1"]
+    assert lines[3:6] == [
+        '{"_id": 1, "name": "Fiat", "price": 10}', '{"_id": 1, "name": "Fiat", "price": 12}',
+        '{"_id": 1, "name": "Fiat", "price": 12}',
+    ]
+    assert "words.cars  2" in " ".join(done.stdout.split()).replace("cars 2", "cars  2")
+    for part in ("deleted 1", "PRIMARY", "delete_doc", "lambda"):
+        assert part in done.stdout
+
+
+def test_mistakes_are_told_and_the_shell_goes_on(server: Server) -> None:
+    done = typed(server, "read 1", "nonsense", "use a", "read 1", "insert 5", "query {", "use b.c")
+    assert done.returncode == 1
+    assert done.stdout.splitlines() == ["using test.a", "using b.c"]
+    told = done.stderr.splitlines()
+    assert len(told) == 5
+    assert "choose a collection first" in told[0]
+    assert "nonsense is no word" in told[1]

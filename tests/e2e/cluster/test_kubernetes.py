@@ -1,0 +1,88 @@
+"""The manifests for Kubernetes: each pod's own command and probes in its own network namespace."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+import yaml
+from pymongo import MongoClient
+
+from e2e.cluster.namespaces import ROOT, Network, why_not
+from psdb.cli import options
+
+MANIFEST = ROOT / "examples/kubernetes/psdb.yaml"
+NOT_HERE = why_not()
+
+
+def manifests() -> list[dict[str, Any]]:
+    return list(yaml.safe_load_all(MANIFEST.read_text()))
+
+
+def pods() -> dict[str, dict[str, Any]]:
+    """Return what runs, by the name that others reach it by, as services of a compose file."""
+    found = {}
+    for one in manifests():
+        if one["kind"] == "Service":
+            continue
+        name, spec = one["metadata"]["name"], one["spec"]
+        container, = spec["template"]["spec"]["containers"]
+        service: dict[str, Any] = {"command": container["command"]}
+        if one["kind"] == "Job":
+            found[name] = {**service, "restart": "no"}
+            continue
+        probe = container["readinessProbe"]["exec"]["command"]
+        service["healthcheck"] = {"test": ["CMD", *probe]}
+        if one["kind"] == "StatefulSet":
+            names = [f"{name}-{n}.{spec['serviceName']}" for n in range(spec["replicas"])]
+        else:
+            names = ["psdb-routers", *(f"{name}-{n}" for n in range(1, spec["replicas"]))]
+        found |= dict.fromkeys(names, service)
+    return found
+
+
+def test_the_parts_fit_together() -> None:
+    found = manifests()
+    services = {one["metadata"]["name"]: one["spec"] for one in found if one["kind"] == "Service"}
+    labels = []
+    for one in found:
+        if one["kind"] == "Service":
+            continue
+        spec = one["spec"]
+        labels.append(spec["template"]["metadata"]["labels"])
+        assert spec["template"]["spec"]["securityContext"]["runAsUser"] == 10001  # the image's
+        if one["kind"] != "Job":
+            assert spec["selector"]["matchLabels"] == labels[-1]
+        if one["kind"] == "StatefulSet":
+            assert services[spec["serviceName"]]["publishNotReadyAddresses"] is True
+    assert all(one["selector"] in labels for one in services.values())
+    for service in pods().values():
+        assert service["command"][0] == "psdb"
+        options.parse(service["command"][1:])
+    assert "--uid 10001" in (ROOT / "Dockerfile").read_text()
+
+
+@pytest.fixture
+def network(tmp_path: Any) -> Iterator[Network]:
+    if NOT_HERE is not None:
+        pytest.skip(NOT_HERE)
+    with Network(tmp_path, pods()) as made:
+        yield made
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.long
+def test_a_ready_router_has_a_cluster_behind_it(network: Network) -> None:
+    for service in network.daemons():
+        service.start()
+    network["psdb-initiate"].run()
+    for service in network.daemons():
+        service.wait_healthy()
+    with MongoClient(network["psdb-routers"].address) as client:
+        client.admin.command("shardCollection", "shop.orders", key={"_id": "hashed"})
+        client.shop.orders.insert_many({"_id": n} for n in range(100))
+        assert client.shop.orders.count_documents({}) == 100
+        shards = {row["shard"] for row in client.config.chunks.find()}
+    assert shards == {"a", "b"}

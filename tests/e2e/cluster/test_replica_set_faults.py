@@ -1,0 +1,36 @@
+"""A replica set of processes under faults: nothing acknowledged is lost, nothing happens twice."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from e2e.cluster.failover import FAULTS, play, summary
+from e2e.cluster.up import Cluster
+
+MEDIAN_SECONDS_MAX = 1.5
+LONGEST_SECONDS_MAX = 5.0
+ROUNDS = int(os.environ.get("PSDB_FAILOVER_ROUNDS", "3"))
+
+
+@pytest.mark.timeout(60 + 30 * ROUNDS)
+@pytest.mark.long
+def test_writers_over_failovers(tmp_path: Path) -> None:
+    first = int(os.environ.get("PSDB_FAILOVER_FIRST", "0"))
+    kinds = [list(FAULTS)[(first + number) % len(FAULTS)] for number in range(ROUNDS)]
+    with Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "3") as cluster:
+        rounds = play(cluster, cluster.addresses("rs0"), kinds)
+        assert cluster.stop() == 0
+    found = summary(rounds)
+    if "PSDB_FAILOVER_RECORD" in os.environ:
+        with Path(os.environ["PSDB_FAILOVER_RECORD"]).open("a", encoding="utf-8") as record:
+            for one in rounds:
+                row = {"kind": one.kind, "seconds": round(one.unavailable, 3)}
+                record.write(json.dumps(row) + "\n")
+    # Where much else runs on the machine, the times are not those of the replica set.
+    if os.getloadavg()[0] <= 2 * (os.cpu_count() or 1):
+        assert found["median"] <= MEDIAN_SECONDS_MAX, found
+        assert found["longest"] <= LONGEST_SECONDS_MAX, found

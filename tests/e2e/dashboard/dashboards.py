@@ -1,0 +1,55 @@
+"""A running dashboard, and requests to it as a browser sends them."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import subprocess
+import sys
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self
+
+ROOT = Path(__file__).resolve().parents[3]
+
+
+class Dashboard:
+    """`psdb dashboard` for one cluster, on a free port."""
+
+    def __init__(self, uri: str, *flags: str) -> None:
+        self._command = [sys.executable, "-m", "psdb", "dashboard", uri, "--port", "0", *flags]
+
+    def __enter__(self) -> Self:
+        self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, text=True, cwd=ROOT)
+        assert self._process.stdout is not None
+        self.url = self._process.stdout.readline().removeprefix("Dashboard: ").strip()
+        self.port = int(self.url.rpartition(":")[2].strip("/"))
+        self.headers = {"Origin": self.url.rstrip("/"), "Content-Type": "application/json"}
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self._process.terminate()
+        assert self._process.wait(20) == 0
+        assert self._process.stdout is not None
+        self._process.stdout.close()
+
+    def send(
+        self, method: str, path: str, body: bytes = b"", **headers: str | None
+    ) -> tuple[int, http.client.HTTPMessage, bytes]:
+        """Send a request; None leaves one of the page's own headers out."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
+        sent = {name: value for name, value in {**self.headers, **headers}.items() if value}
+        connection.request(method, path, body, sent)
+        reply = connection.getresponse()
+        found = reply.status, reply.headers, reply.read()
+        connection.close()
+        return found
+
+    def ask(self, call: str, **body: Any) -> Any:
+        """Ask as the page does; an error is given as its text."""
+        status, _, text = self.send("POST", f"/api/{call}", json.dumps(body).encode())
+        reply = json.loads(text)
+        return reply if status == 200 else reply["error"]

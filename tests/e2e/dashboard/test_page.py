@@ -1,0 +1,182 @@
+"""The page as people see it, in Chromium: what happens to a cluster shows within two seconds."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Iterator
+
+import pytest
+from pymongo import MongoClient
+from pymongo.errors import OperationFailure
+
+from e2e.cluster.up import Cluster, wait_until
+from e2e.dashboard.dashboards import Dashboard
+from support.browser import Browser
+from support.servers import Server
+
+SHOWN_MS = 2000
+EVIL = "<img src=x onerror=document.title='evil'>"
+BUSY = "for (let i = 0; i < 3000000; i++) {} return true"
+OVERFLOW = "return page.evaluate(() => document.documentElement.scrollWidth - innerWidth)"
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with Browser() as running:
+        yield running
+        assert running.does("return errors") == []
+
+
+@pytest.fixture(scope="module")
+def data(server: Server) -> Iterator[str]:
+    """Give a database with names and values that would be markup."""
+    with MongoClient(server.uri) as client:
+        client.page.things.insert_many(
+            {"name": EVIL, EVIL: n, "n": n, "city": "Bern" if n % 3 else "Oslo"} for n in range(60)
+        )
+        client.page[EVIL].insert_one({"a": {"b": [1, EVIL]}})
+        yield "page"
+        client.drop_database("page")
+
+
+@pytest.fixture(scope="module")
+def dashboard(server: Server) -> Iterator[Dashboard]:
+    with Dashboard(server.uri) as running:
+        yield running
+
+
+def test_what_happens_shows_within_two_seconds(
+    browser: Browser, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    path = tmp_path_factory.mktemp("two") / "data"
+    with Cluster(path, "--shards", "2", "--replicas", "3") as cluster, Dashboard(
+        cluster.uri
+    ) as dashboard:
+        client = cluster.client()
+        client.admin.command("shardCollection", "shop.orders", key={"n": 1})
+        client.admin.command("split", "shop.orders", middle={"n": 0})
+        home = client.config.chunks.find_one({"min.n": 0})["shard"]
+        other = {"shard0": "shard1", "shard1": "shard0"}[home]
+        browser.does("await page.goto(value)", dashboard.url)
+        browser.waits_for("#health:has-text('8 servers, all well')")
+        chunk = f".strip i[title^='{other}: 0']"
+        browser.does("await page.locator('.strip i').first().waitFor()")
+        client.admin.command("moveChunk", "shop.orders", find={"n": 1}, to=other)
+        _shows(browser, chunk)
+        client.shop.orders.insert_many({"n": n} for n in range(300))
+        slow = {"$where": "for (let i = 0; i < 30000; i++) {} return true"}
+        list(client.shop.orders.find(slow).limit(50))
+        _shows(browser, "section[aria-label='Slow operations'] td.plan:has-text('COLLSCAN')")
+        primary = cluster.primary(cluster.addresses("shard0"))
+        assert primary is not None
+        row = f".set li.primary:has-text('{primary}')"
+        browser.waits_for(row)
+        cluster.signal(primary, signal.SIGKILL)
+        browser.does(
+            "await page.locator(value[0]).waitFor({state: 'detached', timeout: value[1]})",
+            [row, SHOWN_MS],
+        )
+
+
+def _shows(browser: Browser, selector: str) -> None:
+    browser.does(
+        "await page.locator(value[0]).first().waitFor({timeout: value[1]})", [selector, SHOWN_MS]
+    )
+
+
+@pytest.mark.long
+def test_a_running_operation_is_stopped(
+    browser: Browser, dashboard: Dashboard, server: Server, data: str
+) -> None:
+    ended: list[int | None] = []
+
+    def run() -> None:
+        with MongoClient(server.uri, appname="long one") as client:
+            try:
+                list(client[data].things.find({"$where": BUSY}).sort("n"))
+            except OperationFailure as error:
+                ended.append(error.code)
+
+    thread = threading.Thread(target=run)
+    with Dashboard(server.uri, "--allowWrites") as writing:
+        thread.start()
+        button = "tr:has-text('long one') button"
+        browser.does("await page.goto(value)", dashboard.url)
+        browser.waits_for(f"{button}:disabled")
+        browser.does("await page.goto(value)", writing.url)
+        browser.does("await page.locator(value).click()", f"{button}:enabled")
+        wait_until("the operation has ended", lambda: ended, 10)
+    thread.join()
+    assert ended == [11601]
+
+
+def test_browsing(browser: Browser, dashboard: Dashboard, data: str) -> None:
+    browser.does("await page.goto(value)", f"{dashboard.url}#/data/{data}/things")
+    browser.waits_for("td:has-text('Oslo')")
+    assert EVIL in browser.text("table")
+    assert "1 to 25 of 60" in browser.text(".pager")
+    browser.does("await page.click('text=Next')")
+    browser.waits_for("text=26 to 50 of 60")
+    _runs(browser, "{n: {$gte: 57}, city: 'Bern'}")
+    browser.waits_for("text=1 to 2")
+    _runs(browser, "[{$group: {_id: '$city', sum: {$sum: '$n'}}}]")
+    browser.waits_for("th:has-text('sum')")
+    _runs(browser, "{n: oops}")
+    browser.waits_for(".error:has-text('oops is no value')")
+    _runs(browser, "{n: 5}")
+    browser.does("await page.click('text=Plan')")
+    browser.waits_for("text=COLLSCAN")
+    browser.does("await page.click('aside a:has-text(\"onerror\")')")
+    browser.waits_for("summary:has-text('b')")
+    assert browser.does("return page.title()") == "PSDB"
+
+
+def _runs(browser: Browser, query: str) -> None:
+    browser.does("await page.fill('[name=query]', value); await page.click('text=Run')", query)
+
+
+def test_charts(browser: Browser, dashboard: Dashboard, data: str) -> None:
+    browser.does("await page.goto(value)", f"{dashboard.url}#/data/{data}/things/chart")
+    browser.waits_for(".bars li")
+    assert browser.text(".bars").split() == ["Bern", "40", "Oslo", "20"]
+    browser.does("await page.selectOption('.picker label:first-child select', 'sum n')")
+    browser.waits_for(".bars li:has-text('1200')")
+    browser.does("await page.selectOption('.picker label:last-child select', 'n')")
+    browser.waits_for(".standing li")
+    assert browser.does("return page.locator('.standing li').count()") == 12
+
+
+def test_it_fits_every_screen(browser: Browser, dashboard: Dashboard, data: str) -> None:
+    colours = set()
+    for place, part in (("", ".set"), (f"data/{data}/things", "table"),
+                        (f"data/{data}/things/chart", ".bars")):
+        browser.does("await page.goto(value)", f"{dashboard.url}#/{place}")
+        browser.waits_for(part)
+        for width in (360, 800, 1400):
+            browser.does("await page.setViewportSize({width: value, height: 800})", width)
+            assert browser.does(OVERFLOW) <= 0, (place, width)
+    for scheme in ("dark", "light"):
+        browser.does("await page.emulateMedia({colorScheme: value})", scheme)
+        colours.add(browser.does(
+            "return page.evaluate(() => getComputedStyle(document.body).backgroundColor)"
+        ))
+    assert len(colours) == 2
+
+
+def test_login(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> None:
+    path = tmp_path_factory.mktemp("users") / "data"
+    with Server.up(path, "--auth") as server, MongoClient(server.uri) as client:
+        client.admin.command("createUser", "ann", pwd="secret", roles=["root"])
+        with Dashboard(server.uri) as dashboard:
+            browser.does("await page.goto(value)", dashboard.url)
+            fill = (
+                "await page.fill('[name=user]', 'ann'); await page.fill('[name=password]', value);"
+                "await page.click('button.main')"
+            )
+            browser.does(fill, "wrong")
+            browser.waits_for(".error:has-text('Authentication failed')")
+            browser.does(fill, "secret")
+            browser.waits_for(".set")
+            browser.does("await page.click('text=Log out')")
+            browser.waits_for("#login")

@@ -1,0 +1,147 @@
+"""Print what a release's command line takes, as JSON; run by that release's own interpreter.
+
+`make.py` keeps it as `command-line.json`, and `test_released_command_lines.py` asks the present
+program for all of it. Flags that the release refuses are not there.
+
+| field | what |
+|---|---|
+| `commands` | by subcommand: `needs`, what must be there, and `arguments`, all it takes |
+| `files` | role, option and value for what a configuration file may hold |
+| `parameters` | names and values for `--setParameter` |
+
+An argument has the `names` of a flag, or that of a place; `alone` tells whether it may stand
+without a value, and `takes` has values that are accepted.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import io
+import json
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+NUMBERS = ("0", "1", "2.5", "3", "27018")
+ADDRESSES = ("127.0.0.1:27018", "rs0/127.0.0.1:27018,127.0.0.2:27018")
+SAMPLES = {
+    "FILE": ("/dev/null",),
+    "HOST:PORT[,…]|URI": ("localhost", "127.0.0.1:27018", "a:1,b:2", "mongodb://127.0.0.1:27018/"),
+    "JSON": ("{}",),
+    "NAME=VALUE": ("ttlMonitorSleepSecs=5",),
+}
+"""Values by what the help calls them."""
+SETTINGS = (
+    True, False, 1, 2.5, 27018, "all", "disabled", "file", "127.0.0.1:27018", "router",
+    "configsvr", "shardsvr",
+)
+ROLES = ("up", "router", "shardsvr", "configsvr")
+INTERNAL = ("--supervised",)
+"""What a release's own processes say to each other."""
+Needs = dict[str, list[str]]
+
+
+def accepts(argv: list[str]) -> bool:
+    """Tell whether `psdb` takes a command line."""
+    from psdb.cli.options import parse
+
+    with contextlib.redirect_stderr(io.StringIO()), contextlib.redirect_stdout(io.StringIO()):
+        try:
+            parse(argv)
+        except SystemExit as ended:
+            return ended.code == 0  # --help
+    return True
+
+
+def line(command: str, needs: Needs, name: str, *values: str) -> list[str]:
+    """Return a command line with one argument beside all that must be there."""
+    places, flags = [], []
+    for key, own in {**needs, name: list(values)}.items():
+        if key.startswith("-"):
+            flags += [key, *own]
+        else:
+            places += own
+    return [command, *places, *flags]
+
+
+def values_of(action: argparse.Action) -> tuple[str, ...]:
+    """Return what an argument may take, some of it perhaps not."""
+    if action.choices:
+        return tuple(map(str, action.choices))
+    if action.metavar in SAMPLES:
+        return SAMPLES[str(action.metavar)]
+    if action.type is None:
+        return (str(action.default or "x"),)
+    return NUMBERS + ADDRESSES
+
+
+def arguments_of(command: str, parser: argparse.ArgumentParser) -> dict[str, Any]:
+    """Describe a subcommand."""
+    by_name = {(action.option_strings or [action.dest])[-1]: action for action in parser._actions}
+    needs: Needs = {}
+    for name, action in by_name.items():
+        if action.required:
+            needs[name] = [values_of(action)[-1]]
+    rows = []
+    for name, action in by_name.items():
+        row = {
+            "names": list(action.option_strings) or [name],
+            "alone": name.startswith("-") and accepts(line(command, needs, name)),
+            "takes": [] if action.nargs == 0 else [
+                value for value in values_of(action) if accepts(line(command, needs, name, value))
+            ],
+        }
+        if name not in INTERNAL and (row["alone"] or row["takes"]):
+            rows.append(row)
+    return {"needs": needs, "arguments": rows}
+
+
+def accepts_file(role: str, name: str, value: Any, folder: str) -> bool:
+    """Tell whether a role takes a configuration file with one option."""
+    for part in reversed(name.split(".")):
+        value = {part: value}
+    file = Path(folder) / "config"
+    file.write_text(json.dumps(value), encoding="utf-8")  # JSON is YAML
+    needs = ["--configdb", ADDRESSES[0]] if role == "router" and "configDB" not in name else []
+    return accepts([role, "--config", str(file), *needs])
+
+
+def files() -> Iterator[list[Any]]:
+    """Yield role, option and value for what a configuration file may hold."""
+    from psdb.cli.config_file import OPTIONS
+
+    with tempfile.TemporaryDirectory() as folder:
+        for name in OPTIONS:
+            settings = ("text",) if accepts_file("up", name, "text", folder) else SETTINGS
+            for value in settings:
+                for role in ROLES:
+                    if accepts_file(role, name, value, folder):
+                        yield [role, name, value]
+                        break
+
+
+def main() -> None:
+    """Print everything."""
+    from psdb.cli.options import build_parser
+    from psdb_server.parameters import PARAMETERS
+
+    commands = next(
+        action.choices for action in build_parser()._actions
+        if isinstance(action, argparse._SubParsersAction)
+    )
+    found = {
+        "commands": {name: arguments_of(name, parser) for name, parser in commands.items()},
+        "files": list(files()),
+        "parameters": {
+            name: row.default if type(row.default) is str else json.dumps(row.default)
+            for name, row in PARAMETERS.items() if row.at_startup
+        },
+    }
+    sys.stdout.write(json.dumps(found))
+
+
+if __name__ == "__main__":
+    main()

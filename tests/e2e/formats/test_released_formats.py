@@ -1,0 +1,361 @@
+"""What earlier releases stored opens with the present code, whole: see `make.py`.
+
+Most folders are opened by the real servers on simulated machines: there the members of a replica
+set find each other at the addresses that they remember, whatever runs on this machine, and it is a
+minute after the folder was left, so that retried writes are still known.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import socket
+import tarfile
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any
+
+import bson
+import pytest
+
+from e2e.cluster.up import Cluster, wait_until
+from e2e.formats.contents import Ask, answer, ask_for, contents, validated
+from psdb.cli import main
+from psdb.launch.cluster import LocalCluster
+from psdb_base.values import Document
+from psdb_configsvr.server import ConfigServer
+from psdb_router.server import Router
+from psdb_router.servers.shards import connect_over_network
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+from psdb_shardsvr.member import Member
+from psdb_wire.server import Server as Listener
+from psdb_world.ports import World
+from sim.client import ConnectionLost, SimClient
+from sim.cluster import SimNode
+from sim.loop import START_SECONDS, SimLoop, run
+from sim.network import Fabric
+from sim.world import EPOCH_MS, SimMachine
+from support.servers import RawClient, Server
+
+HERE = Path(__file__).resolve().parent
+RELEASES = sorted(path.name for path in HERE.iterdir() if list(path.glob("*.tar.xz")))
+PORT = 27018
+SET = ("127.0.8.1", "127.0.8.2", "127.0.8.3")
+SHARDED = {"config": "127.0.8.8", "shard0": "127.0.8.1", "shard1": "127.0.8.2"}
+ROUTER = "127.0.8.9"
+MINUTE_MS = 60_000
+WAIT_SECONDS_MAX = 60.0
+
+
+class Stored:
+    """A folder of a release, and what clients saw in it.
+
+    Attributes:
+        described: What `make.py` wrote beside it.
+
+    """
+
+    def __init__(self, release: str, name: str) -> None:
+        self._archive = HERE / release / f"{name}.tar.xz"
+        text = (HERE / release / f"{name}.json").read_text(encoding="utf-8")
+        self.described: Document = json.loads(text)
+
+    def unpack(self, folder: Path) -> Path:
+        """Write the files to a folder."""
+        with tarfile.open(self._archive) as archive:
+            archive.extractall(folder, filter="data")
+        return folder
+
+    def files(self, below: str, root: str) -> dict[str, bytes]:
+        """Return the files below a folder as a simulated disk takes them."""
+        found = {}
+        with tarfile.open(self._archive) as archive:
+            for member in archive:
+                if member.isfile() and member.name.startswith(below):
+                    file = archive.extractfile(member)
+                    assert file is not None
+                    found[f"{root}/{member.name.removeprefix(below)}"] = file.read()
+        return found
+
+    async def check(self, ask: Ask, *, sharded: bool = False, retry: bool = True) -> None:
+        """Compare what a server shows with what was stored; retried writes change nothing."""
+        if retry:
+            for row in self.described["retried"]:
+                command = bson.decode(base64.b64decode(row["command"]))
+                assert await answer(ask, command) == row["answer"], command
+        found = await contents(ask, sharded=sharded)
+        expected = self.described["contents"]
+        _keep_set_parameters(found, expected)
+        _show_bounds_as_doubles(expected)
+        assert found == expected
+        assert await validated(ask, found) == []
+
+
+def _keep_set_parameters(found: Document, expected: Document) -> None:
+    """Leave the cluster parameters that nobody had set out of both: releases know others."""
+    name = "reply to getClusterParameter"
+    if name in expected:
+        rows = expected[name]["clusterParameters"]
+        rows = [row for row in rows if "clusterParameterTime" in row]
+        names = [row["_id"] for row in rows]
+        for document, kept in ((expected, rows), (found, found[name]["clusterParameters"])):
+            document[name]["clusterParameters"] = [row for row in kept if row["_id"] in names]
+
+
+def _show_bounds_as_doubles(expected: Document) -> None:
+    """Bounds of `2d` indexes are doubles, as in MongoDB; c3f0074 showed what was given."""
+    for described in expected.values():
+        for index in described.get("indexes", ()) if type(described) is dict else ():
+            for name in {"min", "max"} & index.keys():
+                (number,) = index[name].values()
+                index[name] = {"$numberDouble": str(float(number))}
+
+
+async def use(ask: Ask) -> None:
+    """Write to what is there: by indexes, by validators, to collections of each kind."""
+    for name in ("capped", "collated", "types", "with images"):
+        await ask_for(ask, "shop", {"insert": name, "documents": [{"_id": "fresh", "n": 1}]})
+    reply = await ask_for(ask, "shop", {"update": "indexed", "updates": [
+        {"q": {"n": 9}, "u": {"$set": {"text": "fresh"}}},
+        {"q": {"_id": "fresh"}, "u": {"$set": {"u": "fresh"}}, "upsert": True},
+    ]})
+    assert reply["n"] == 2
+    await ask_for(ask, "shop", {"delete": "indexed", "deletes": [{"q": {"u": "u10"}, "limit": 1}]})
+    await ask_for(ask, "fresh", {"create": "c"})
+
+
+# -- simulated machines ----------------------------------------------------------------------------
+
+
+class UpNode(SimNode):
+    """`psdb up` in one process."""
+
+    async def _serve(self, owner: Any) -> None:
+        world = self.machine.world()
+        cluster = LocalCluster(world, {}, "/data")
+        await cluster.start()
+        listener = Listener(world, cluster.router.handler)
+        cluster.router.server = listener
+        await listener.listen("0.0.0.0", self.port)
+        self.node = cluster  # type: ignore[assignment]
+
+
+class Site:
+    """Simulated machines on which a stored folder lies."""
+
+    def __init__(self, stored: Stored) -> None:
+        self.stored = stored
+        self.loop = SimLoop(1)
+        self.fabric = Fabric(self.loop, 1)
+        self.nodes: list[SimNode] = []
+
+    def add(
+        self, host: str, make: Callable[[World], Any], below: str | None, kind: type = SimNode
+    ) -> SimNode:
+        """Set up a machine with the files below a folder."""
+        machine = SimMachine(self.loop, self.fabric, host, 1)
+        began_ms = EPOCH_MS + int(START_SECONDS * 1000)
+        machine.clock.skew_ms = self.stored.described["at_ms"] + MINUTE_MS - began_ms
+        if below is not None:
+            machine.disk.load(self.stored.files(below, "/data"))
+        node: SimNode = kind(machine, PORT, make)
+        self.nodes.append(node)
+        return node
+
+    def ask(self, host: str) -> Ask:
+        """Return what asks a machine's server."""
+        return SimClient(self.fabric.network("client"), (host, PORT), 1).reply_to
+
+    async def start(self) -> None:
+        """Switch all on."""
+        for node in self.nodes:
+            await node.start()
+
+    async def restart(self) -> None:
+        """Shut all down in order, those in front first, and start them again."""
+        for node in reversed(self.nodes):
+            await node.stop()
+        await self.start()
+
+    async def until(self, holds: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        """Ask until the answer is true."""
+        async with asyncio.timeout(WAIT_SECONDS_MAX):
+            while True:
+                try:
+                    if found := await holds():
+                        return found
+                except (AssertionError, ConnectionLost):
+                    pass  # not yet
+                await asyncio.sleep(0.1)
+
+    async def primary(self, hosts: tuple[str, ...]) -> Ask:
+        """Return what asks the primary, once there is one."""
+
+        async def look() -> Ask | None:
+            for host in hosts:
+                if (await ask_for(self.ask(host), "admin", {"hello": 1}))["isWritablePrimary"]:
+                    return self.ask(host)
+            return None
+
+        found: Ask = await self.until(look)
+        return found
+
+
+def member_of(name: str) -> Callable[[World], Member]:
+    """Return what makes a member of a replica set."""
+    options: Document = {"replication": {"replSetName": name}}
+    if name == "config":
+        return lambda world: ConfigServer(world, options, "/data")
+    return lambda world: Member(world, MEMBER_COMMANDS, options, "/data")
+
+
+def router(world: World) -> Router:
+    host = f"config/{SHARDED['config']}:{PORT}"
+    return Router(
+        world, {"sharding": {"configDB": host}}, connect_over_network(world, host),
+        lambda one: connect_over_network(world, one),
+    )
+
+
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("name", ["killed", "one-process"])
+def test_a_cluster_of_one_process(release: str, name: str) -> None:
+    stored = Stored(release, name)
+    site = Site(stored)
+    site.add("up", lambda world: None, "", UpNode)
+
+    async def script() -> None:
+        await site.start()
+        ask = site.ask("up")
+        await stored.check(ask)
+        await use(ask)
+        before = await contents(ask)
+        await site.restart()
+        assert await contents(site.ask("up")) == before
+
+    run(site.loop, script())
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_replica_set(release: str) -> None:
+    stored = Stored(release, "replica-set")
+    site = Site(stored)
+    for host in SET:
+        site.add(host, member_of("rs0"), f"{host}/")
+
+    async def agree() -> bool:
+        hashes = [
+            await ask_for(site.ask(host), db, {"dbHash": 1})
+            for db in ("shop", "fresh") for host in SET
+        ]
+        return len({reply["md5"] for reply in hashes}) == 2
+
+    async def script() -> None:
+        await site.start()
+        ask = await site.primary(SET)
+        await stored.check(ask)
+        config = (await ask_for(ask, "admin", {"replSetGetConfig": 1}))["config"]
+        assert config["settings"]["getLastErrorModes"] == {"halls": {"hall": 2}}
+        await use(ask)
+        before = await contents(ask)
+        await site.until(agree)
+        await site.restart()
+        assert await contents(await site.primary(SET)) == before
+        await site.until(agree)
+
+    run(site.loop, script())
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_sharded_cluster(release: str) -> None:
+    stored = Stored(release, "sharded")
+    site = Site(stored)
+    for name, host in SHARDED.items():
+        site.add(host, member_of(name), f"{name}/")
+    site.add(ROUTER, router, None)
+
+    async def is_tidy() -> bool:
+        """Nothing is left on the shard from which a range was moved."""
+        shards = [site.ask(SHARDED[name]) for name in ("shard0", "shard1")]
+        waiting = await ask_for(shards[0], "config", {"count": "rangeDeletions"})
+        counts = [(await ask_for(one, "shop", {"count": "ranged"}))["n"] for one in shards]
+        return waiting["n"] == 0 and min(counts) > 0 and sum(counts) == len(
+            stored.described["contents"]["shop.ranged"]["documents"])
+
+    async def script() -> None:
+        await site.start()
+        ask = site.ask(ROUTER)
+        await site.until(lambda: ask_for(ask, "shop", {"count": "ranged"}))
+        await stored.check(ask, sharded=True)
+        await site.until(is_tidy)
+        await ask_for(ask, "admin", {"moveChunk": "shop.ranged", "find": {"k": 0}, "to": "shard1"})
+        await ask_for(ask, "shop", {"insert": "hashed", "documents": [{"_id": "fresh"}]})
+        before = await contents(ask, sharded=True)
+        await site.restart()
+        await site.until(lambda: ask_for(ask, "shop", {"count": "ranged"}))
+        assert await contents(ask, sharded=True) == before
+
+    run(site.loop, script())
+
+
+# -- real processes --------------------------------------------------------------------------------
+
+
+async def check_and_use(
+    stored: Stored, address: tuple[str, int], *, first: bool, retry: bool = False
+) -> Document:
+    """Compare what a process shows, the first time, and write to it; return what is there now."""
+    client = RawClient(address)
+
+    async def ask(db: str, command: Document) -> bytes:
+        return client.reply_to({**command, "$db": db})
+
+    if first:
+        await stored.check(ask, retry=retry)
+        await use(ask)
+    found = await contents(ask)
+    client.close()
+    return found
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_backup(release: str, tmp_path: Path) -> None:
+    stored = Stored(release, "backup")
+    folder = stored.unpack(tmp_path / "backup")
+    assert main(["restore", str(folder), "--dbpath", str(tmp_path / "data")]) == 0
+    server = Server.up(tmp_path / "data")
+    with server:
+        address = ("127.0.0.1", server.port)
+        before = asyncio.run(check_and_use(stored, address, first=True))
+    with server:
+        assert asyncio.run(check_and_use(stored, address, first=False)) == before
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
+    """`psdb up` finds the members of `cluster.json` again, each at its port."""
+    stored = Stored(release, "processes")
+    folder = stored.unpack(tmp_path / "data")
+    text = (folder / "cluster.json").read_text(encoding="utf-8")
+    ports = [row["port"] for row in json.loads(text)["processes"]]
+    if taken := [port for port in ports if not is_free(port)]:
+        pytest.skip(f"the members' ports are taken on this machine: {taken}")
+    with Cluster(folder, "--replset", "rs0", "--replicas", str(len(ports))) as cluster:
+        hosts = [f"127.0.0.1:{port}" for port in ports]
+        assert cluster.addresses("rs0") == hosts
+        primary = wait_until("a primary", lambda: cluster.primary(hosts))
+        address = ("127.0.0.1", int(primary.partition(":")[2]))
+        asyncio.run(check_and_use(stored, address, first=True))
+        wait_until("equal members", lambda: cluster.same_data(hosts, "shop"))
+
+
+def is_free(port: int) -> bool:
+    """Tell whether nobody listens at a port."""
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True

@@ -1,0 +1,36 @@
+"""The projects in `examples`, outside the repository, with PSDB installed from its wheel."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from support.installed import build_wheel, make_environment, run
+from support.servers import ROOT
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("example")
+    wheel = build_wheel(ROOT, folder / "wheel")
+    for name in ("frameworks", "shop"):
+        shutil.copytree(ROOT / "examples" / name, folder / name)
+    make_environment(folder / ".venv", wheel)
+    return folder
+
+
+@pytest.mark.parametrize(("name", "passed", "flags"), [
+    ("shop", 5, ()), pytest.param("shop", 5, ("-n", "4", "--psdb-share"), marks=pytest.mark.long),
+    ("frameworks", 6, ()),
+], ids=["one by one", "at once", "frameworks"])
+def test_their_tests_pass(
+    projects: Path, name: str, passed: int, flags: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for variable in ("PYTHONPATH", "PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT"):
+        monkeypatch.delenv(variable, raising=False)
+    told = run(projects / ".venv/bin/python", "-m", "pytest", "-q", *flags, cwd=projects / name)
+    assert f"{passed} passed" in told

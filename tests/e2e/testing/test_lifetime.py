@@ -1,0 +1,129 @@
+"""Deployments end with whoever uses them, however that goes, and leave nothing."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from pymongo import MongoClient
+from pymongo.errors import OperationFailure
+
+from e2e.cluster.up import runs, wait_until
+from psdb.testing import DeploymentError, ReplicaSet, Standalone, control
+
+HOLDS = """
+import os, sys, time
+from psdb.testing import ReplicaSet
+running = ReplicaSet(2).start()
+if "fork" in sys.argv and not os.fork():
+    time.sleep(600)
+print(running._found["folder"], flush=True)
+time.sleep(600)
+"""
+
+
+def servers_of(folder: Path) -> list[int]:
+    """Return the processes that have a folder in their command line."""
+    found = []
+    for entry in Path("/proc").iterdir():
+        if entry.name.isdigit():
+            try:
+                text = (entry / "cmdline").read_bytes()
+            except OSError:
+                continue
+            if str(folder).encode() in text and runs(int(entry.name)):
+                found.append(int(entry.name))
+    return found
+
+
+@pytest.fixture(params=["alone", "fork"])
+def holder(request: pytest.FixtureRequest) -> Iterator[subprocess.Popen[str]]:
+    with subprocess.Popen(
+        [sys.executable, "-c", HOLDS, request.param], stdout=subprocess.PIPE, text=True,
+        start_new_session=True,
+    ) as process:
+        yield process
+        os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.mark.skipif(not Path("/proc/self").exists(), reason="looks at /proc")
+def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None:
+    """Not even where a process that it has forked goes on, or a member is frozen."""
+    assert holder.stdout is not None
+    folder = Path(holder.stdout.readline().strip())
+    members = servers_of(folder)
+    assert len(members) == 2
+    os.kill(members[0], signal.SIGSTOP)
+    holder.kill()
+    wait_until("its servers are gone", lambda: not servers_of(folder), 10)
+    wait_until("its data are gone", lambda: not folder.parent.exists(), 10)
+
+
+def test_a_second_one_is_another_and_stop_ends_it() -> None:
+    with Standalone() as one, Standalone() as other:
+        folder = Path(one._running["folder"])
+        with MongoClient(one.uri) as client, MongoClient(other.uri) as second:
+            client.shop.items.insert_one({})
+            assert second.shop.items.count_documents({}) == 0
+    assert not folder.exists()
+    with pytest.raises(DeploymentError, match="Standalone does not run"):
+        print(one.uri)
+
+
+def test_a_standalone_server_is_one(standalone: Standalone) -> None:
+    client = standalone.client()
+    assert "setName" not in client.admin.command("hello")
+    with pytest.raises(OperationFailure), client.start_session() as session:  # noqa: SIM117
+        with session.start_transaction():
+            client.shop.items.insert_one({}, session=session)
+    with standalone.kill(standalone.members[0]):
+        pass
+    assert client.admin.command("ping")["ok"] == 1
+
+
+def test_what_cannot_start_is_told_with_its_log() -> None:
+    with pytest.raises(DeploymentError, match=re.compile("rs0-. at .*ended.*nonsense", re.DOTALL)):
+        ReplicaSet(parameters={"nonsense": 1}).start()
+    with pytest.raises(DeploymentError, match="members must be 1 to 50, not 0"):
+        ReplicaSet(0).start()
+
+
+def test_a_server_process_that_ends_is_told_and_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(control, "_server", None)  # that of the other tests goes on
+    with Standalone() as lost:
+        os.kill(control._server._process.pid, signal.SIGKILL)  # type: ignore[attr-defined]
+        wait_until("its servers are gone", lambda: not servers_of(Path(lost._running["folder"])))
+        with pytest.raises(DeploymentError, match="has ended, and they with it"):
+            lost.reset()
+        with Standalone() as other, MongoClient(other.uri) as client:
+            assert client.admin.command("ping")["ok"] == 1
+
+
+def test_what_keeps_the_server_process_from_starting_is_told(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(control, "_server", None)
+    monkeypatch.setenv("PYTHONHOME", str(tmp_path))
+    for _ in range(2):
+        with pytest.raises(DeploymentError, match="cannot be started:"):
+            Standalone().start()
+
+
+def test_the_plugin_loads_nothing() -> None:
+    """It stands in every test run of every project that has PSDB installed."""
+    code = """
+import sys, pytest
+before = set(sys.modules)
+import psdb.pytest_plugin
+print(*sorted(set(sys.modules) - before))
+"""
+    done = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+    )
+    assert done.stdout.split() == ["psdb", "psdb.pytest_plugin", "psdb_base", "psdb_base.version"]

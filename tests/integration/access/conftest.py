@@ -1,0 +1,37 @@
+"""Servers that ask who their clients are, each with an administrator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from pymongo import MongoClient
+
+from support.servers import Server
+
+
+def logged_in(server: Server, user: str, source: str = "admin") -> MongoClient[dict[str, Any]]:
+    """Connect as a user, whose password is always `p`."""
+    return MongoClient(
+        server.uri, username=user, password="p", authSource=source, directConnection=True,
+        serverSelectionTimeoutMS=5000,
+    )
+
+
+@pytest.fixture(scope="module", params=["up", "shardsvr"])
+def guarded(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Server]:
+    """Give a router with its cluster, then a member, both with `--auth`."""
+    dbpath = tmp_path_factory.mktemp("guarded") / "data"
+    with Server([request.param, "--auth", "--dbpath", str(dbpath)], dbpath) as running:
+        with MongoClient(running.uri, directConnection=True) as client:
+            client.admin.command("createUser", "root", pwd="p", roles=["root"])
+        yield running
+
+
+@pytest.fixture
+def root(guarded: Server) -> Iterator[MongoClient[dict[str, Any]]]:
+    with logged_in(guarded, "root") as client:
+        yield client

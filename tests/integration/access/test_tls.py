@@ -1,0 +1,224 @@
+"""Encrypted connections, and users and servers that are known by their certificates."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pymongo import MongoClient
+from pymongo.errors import ConnectionFailure, OperationFailure
+from pymongo.write_concern import WriteConcern
+
+from e2e.cluster.up import Cluster
+from support.certificates import Authority
+from support.servers import ROOT, Server
+
+ADA = "CN=ada,OU=users,O=psdb tests"
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+    found = Authority.new(tmp_path_factory.mktemp("certificates"))
+    found.issue("server", unit="servers")
+    found.issue("ada", unit="users")
+    return found
+
+
+def flags(authority: Authority, mode: str = "requireTLS", *more: str) -> list[str]:
+    return [
+        "--tlsMode", mode, "--tlsCertificateKeyFile", str(authority.folder / "server.pem"),
+        "--tlsCAFile", authority.file, *more,
+    ]
+
+
+def client(
+    server: Server, authority: Authority | None = None, shown: str | None = None, **more: Any
+) -> MongoClient[dict[str, Any]]:
+    """Connect, encrypted where an authority is given, with a certificate where one is named."""
+    options: dict[str, Any] = {}
+    if authority is not None:
+        options = {"tls": True, "tlsCAFile": authority.file}
+    if shown is not None:
+        assert authority is not None
+        options["tlsCertificateKeyFile"] = str(authority.folder / f"{shown}.pem")
+    return MongoClient(
+        server.uri, directConnection=True, serverSelectionTimeoutMS=2000, **options, **more
+    )
+
+
+def answers(*args: Any, **more: Any) -> bool:
+    with client(*args, **more) as connected:
+        try:
+            return bool(connected.admin.command("ping")["ok"])
+        except ConnectionFailure:
+            return False
+
+
+@pytest.mark.parametrize(("mode", "plain", "encrypted"), [
+    ("disabled", True, False), ("allowTLS", True, True), ("preferTLS", True, True),
+    ("requireTLS", False, True),
+])
+def test_each_mode(
+    tmp_path: Path, authority: Authority, mode: str, plain: bool, encrypted: bool
+) -> None:
+    given = flags(authority, mode) if mode != "disabled" else ["--tlsMode", mode]
+    with Server.up(tmp_path / "data", *given) as server:
+        assert answers(server) is plain
+        assert answers(server, authority, "ada") is encrypted
+
+
+@pytest.fixture(scope="module")
+def secure(
+    tmp_path_factory: pytest.TempPathFactory, authority: Authority
+) -> Iterator[Server]:
+    """Give a member with users, to whom clients need not show a certificate."""
+    dbpath = tmp_path_factory.mktemp("secure") / "data"
+    given = flags(authority, "preferTLS", "--tlsAllowConnectionsWithoutCertificates", "--auth")
+    with Server(["shardsvr", "--dbpath", str(dbpath), *given], dbpath) as server:
+        with client(server) as plain:
+            plain.admin.command("createUser", "root", pwd="p", roles=["root"])
+        with client(server, username="root", password="p") as root:
+            root["$external"].command("createUser", ADA, roles=[{"role": "read", "db": "test"}])
+        yield server
+
+
+def test_a_user_is_known_by_a_certificate(secure: Server, authority: Authority) -> None:
+    with client(secure, authority, "ada", authMechanism="MONGODB-X509") as ada:
+        assert ada.test.things.find_one() is None
+        info = ada.admin.command("connectionStatus")["authInfo"]
+        assert info["authenticatedUsers"] == [{"user": ADA, "db": "$external"}]
+        with pytest.raises(OperationFailure) as refused:
+            ada.test.things.insert_one({})
+        assert refused.value.code == 13
+
+
+@pytest.mark.parametrize(("shown", "db", "arguments", "code"), [
+    ("ada", "$external", {"user": "CN=eve"}, 18),
+    ("ada", "admin", {}, 17),
+    (None, "$external", {}, 18),
+    ("server", "$external", {}, 18),  # servers know each other by a key here
+    ("ada", "$external", {"mechanism": "PLAIN"}, 18),
+])
+def test_what_logs_nobody_in(
+    secure: Server, authority: Authority, shown: str | None, db: str, arguments: dict[str, Any],
+    code: int,
+) -> None:
+    with client(secure, authority, shown) as somebody:
+        with pytest.raises(OperationFailure) as refused:
+            somebody[db].command("authenticate", **{"mechanism": "MONGODB-X509"} | arguments)
+        assert refused.value.code == code
+        assert somebody.admin.command("connectionStatus")["authInfo"]["authenticatedUsers"] == []
+
+
+def test_a_certificate_nobody_vouches_for(
+    secure: Server, authority: Authority, tmp_path: Path
+) -> None:
+    other = Authority.new(tmp_path, "other")
+    shown = other.issue("ada", unit="users")
+    with client(secure, authority, tlsCertificateKeyFile=shown) as stranger, pytest.raises(
+        ConnectionFailure
+    ):
+        stranger.admin.command("ping")
+    assert answers(secure, authority)
+
+
+def test_large_messages_and_writes_without_an_answer(secure: Server, authority: Authority) -> None:
+    with client(secure, authority, username="root", password="p") as root:
+        text = "x" * 5_000_000
+        things = root.test.get_collection("large")
+        things.insert_many([{"_id": number, "text": text} for number in range(4)])
+        assert [len(one["text"]) for one in things.find()] == [len(text)] * 4
+        things.with_options(write_concern=WriteConcern(w=0)).insert_many(
+            [{"_id": number} for number in range(10, 2000)]
+        )
+    with client(secure, authority, username="root", password="p") as root:
+        deadline = 100
+        while root.test.large.count_documents({}) < 1994 and deadline:
+            deadline -= 1
+        assert root.test.large.count_documents({}) == 1994
+
+
+def test_certificates_are_exchanged(tmp_path: Path) -> None:
+    authority = Authority.new(tmp_path)
+    file = Path(authority.issue("server", unit="servers"))
+
+    def shown(server: Server) -> Any:
+        context = ssl.create_default_context(cafile=authority.file)
+        with (
+            socket.create_connection(("127.0.0.1", server.port)) as plain,
+            context.wrap_socket(plain, server_hostname="localhost") as connected,
+        ):
+            return connected.getpeercert(binary_form=True)
+
+    given = flags(authority, "requireTLS", "--tlsAllowConnectionsWithoutCertificates")
+    with Server.up(tmp_path / "data", *given) as server, client(server, authority) as connected:
+        connected.admin.command("ping")
+        before = shown(server)
+        assert shown(server) == before
+        good = file.read_bytes()
+        file.write_text("nothing", encoding="utf-8")
+        with pytest.raises(OperationFailure) as refused:
+            connected.admin.command("rotateCertificates")
+        assert refused.value.code == 140
+        assert shown(server) == before
+        authority.issue("server", unit="servers")
+        assert file.read_bytes() != good
+        connected.admin.command("rotateCertificates")
+        assert shown(server) != before
+
+
+def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, "-m", "psdb", *arguments], cwd=ROOT, capture_output=True, text=True,
+        timeout=60, stdin=subprocess.DEVNULL,
+    )
+
+
+@pytest.mark.long
+def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path: Path) -> None:
+    address = f"localhost:{secure.port}"
+    tls = ["--tls", "--tlsCAFile", authority.file]
+    login = ["--username", "root", "--password", "p"]
+    assert psdb("ping", address, *tls).returncode == 0
+    assert psdb("ping", f"mongodb://{address}/?tls=true&tlsCAFile={authority.file}").returncode == 0
+    assert psdb("ping", address, "--tls").returncode == 1  # nobody vouches for the server
+    assert psdb("status", address, *tls, *login).returncode == 0
+    uri = f"mongodb://{address}/test"
+    document = tmp_path / "document.json"
+    document.write_text('{"_id": 1}\n', encoding="utf-8")
+    into = psdb("import", "--uri", uri, "-c", "tools", str(document), *tls, *login)
+    assert into.returncode == 0, into.stderr
+    assert psdb("import", "--uri", uri, "-c", "tools", str(document), *tls).returncode == 1
+    ada = ["--tlsCertificateKeyFile", str(authority.folder / "ada.pem"),
+           "--authenticationMechanism", "MONGODB-X509"]
+    assert psdb("export", "--uri", uri, "-c", "tools", *tls, *ada).stdout == '{"_id":1}\n'
+    saved = psdb("backup", str(tmp_path / "saved"), "--uri", uri, *tls, *login)
+    assert saved.returncode == 0, saved.stderr
+
+
+def test_servers_know_each_other_by_certificates(
+    tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", "root")
+    monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", "p")
+    given = flags(authority, "requireTLS", "--clusterAuthMode", "x509")
+    with Cluster(tmp_path / "data", "--shards", "1", "--replicas", "2", *given) as cluster:
+        assert cluster.uri.endswith("/?tls=true")
+        options = {"tlsCAFile": authority.file, "username": "root", "password": "p"}
+        shown = str(authority.folder / "ada.pem")
+        with MongoClient(cluster.uri, tlsCertificateKeyFile=shown, **options) as root:
+            root.test.things.insert_one({})
+            assert root.test.things.count_documents({}) == 1
+        # A client's certificate is none of a server's: it logs nobody in between servers.
+        with MongoClient(
+            cluster.uri, tlsCAFile=authority.file, tlsCertificateKeyFile=shown
+        ) as stranger:
+            with pytest.raises(OperationFailure) as refused:
+                stranger["$external"].command("authenticate", mechanism="MONGODB-X509")
+            assert refused.value.code == 11

@@ -1,0 +1,65 @@
+"""Login switched on in a set that goes on serving."""
+
+from __future__ import annotations
+
+import os
+import threading
+from pathlib import Path
+
+import pytest
+from pymongo.errors import OperationFailure, PyMongoError
+
+from psdb.launch.key_file import write_key
+from support.replication_kit import Replicas, until
+
+
+@pytest.mark.long
+def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
+    key = tmp_path / "key"
+    write_key(key, os.urandom)
+    replicas = Replicas(tmp_path, 3)
+    written: list[int] = []
+    ended = threading.Event()
+
+    def write() -> None:
+        """Write without a break, but for the time in which the set chooses another primary."""
+        client = replicas.client(username="root", password="p")
+        while not ended.is_set():
+            row = {"_id": len(written)}
+            until(lambda row=row: client.test.things.replace_one(row, row, upsert=True))
+            written.append(1)
+
+    def restart(number: int, *flags: str) -> None:
+        member = replicas.members[number]
+        member.stop()
+        member.arguments = [*replicas.members[number].arguments[:5], "--keyFile", str(key), *flags]
+        member.start()
+        until(lambda: replicas.direct(number).admin.command("hello").get("secondary")
+              or replicas.direct(number).admin.command("hello")["isWritablePrimary"])
+
+    with replicas:
+        replicas.initiate()
+        replicas.client().admin.command("createUser", "root", pwd="p", roles=["root"])
+        failures: list[Exception] = []
+
+        def tell() -> None:
+            try:
+                write()
+            except (AssertionError, PyMongoError) as error:
+                failures.append(error)
+
+        writer = threading.Thread(target=tell)
+        writer.start()
+        for flags in (["--transitionToAuth"], ["--auth"]):
+            for number in range(3):
+                restart(number, *flags)
+                replicas.primary()
+        count = len(written)
+        until(lambda: len(written) > count or failures)
+        ended.set()
+        writer.join()
+        assert not failures
+        with pytest.raises(OperationFailure, match="requires authentication"):
+            replicas.client().test.things.find_one()
+        root = replicas.client(username="root", password="p")
+        assert root.test.things.count_documents({}) == len(written)

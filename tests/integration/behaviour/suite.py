@@ -1,0 +1,84 @@
+"""MongoDB's recorded answers to single commands: where they are, and how they are run.
+
+The cases are no part of this repository. They are looked for in the folder that the environment
+variable `PSDB_BEHAVIOUR` names, else in `../shared/behaviour` beside the repository.
+"""
+
+from __future__ import annotations
+
+import os
+import zlib
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+from types import ModuleType
+
+from integration.behaviour import in_process
+from integration.behaviour.in_process import Target
+
+ROOT = Path(__file__).resolve().parents[3]
+SAMPLE = 12
+"""One in so many cases is sent to a router as well."""
+
+AGAIN_MAX = 3
+LATE = "'code': 50,"
+
+Results = dict[str, str]
+"""By case: what is wrong, or ''."""
+
+
+def folder() -> Path | None:
+    """Return the folder of the cases, None where it is not there."""
+    named = os.environ.get("PSDB_BEHAVIOUR")
+    found = Path(named) if named else _beside() / "shared" / "behaviour"
+    return found if (found / "run.py").exists() else None
+
+
+def _beside() -> Path:
+    """Return the folder that the repository lies in, also for a work tree somewhere else."""
+    git = ROOT / ".git"
+    if git.is_file():  # "gitdir: /path/to/repository/.git/worktrees/name"
+        return Path(git.read_text("utf-8").split(maxsplit=1)[1].strip()).parents[3]
+    return ROOT.parent
+
+
+def load_runner(cases: Path) -> ModuleType:
+    """Import the runner that lies beside the cases: it knows how they are read and judged."""
+    module = ModuleType("behaviour_runner")
+    module.__file__ = str(cases / "run.py")
+    # An import would leave bytecode in a folder that is not ours.
+    exec(compile((cases / "run.py").read_bytes(), module.__file__, "exec"), vars(module))
+    return module
+
+
+def in_sample(line: str) -> bool:
+    """Tell whether a case is one of those that a router gets."""
+    return zlib.crc32(line.split('"', 4)[3].encode()) % SAMPLE == 0
+
+
+TARGETS: dict[str, tuple[Callable[[], AbstractContextManager[Target]], Callable[[str], bool]]] = {
+    "": (in_process.member, bool),
+    "@router ": (in_process.router, in_sample),
+}
+"""By the prefix of their cases in the list of known differences: the server, and what it gets."""
+
+
+def run(
+    cases: Path, target: str, only: str = "", *, later: bool = False, each: int = 1
+) -> Results:
+    """Run the cases whose ids match against a fresh server, one in `each` of them."""
+    runner = load_runner(cases)
+    start, chosen = TARGETS[target]
+    lines = [line for line in runner.load(cases / "given", only, later) if chosen(line)][::each]
+    alone = [line for line in lines if '"alone":true' in line]
+    together = [line for line in lines if '"alone":true' not in line]
+    with start() as server:
+        runner.Connection = lambda _uri, number=0: server.client(number)
+        kept = runner.databases("")
+        results: Results = runner.work("", 0, together)
+        for _ in range(AGAIN_MAX):  # some allow a command one millisecond
+            late = [line for line in together if LATE in results.get(line.split('"', 4)[3], "")]
+            results |= runner.work("", 0, late)
+        runner.databases("", kept)
+        results |= runner.work("", 0, alone)
+    return {target + case: wrong for case, wrong in results.items()}

@@ -1,0 +1,325 @@
+"""Requests with a precedent, and batches, end as those do that take the road one by one."""
+
+from __future__ import annotations
+
+import random
+import socket
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import bson
+import pytest
+from bson import Binary, Decimal128, Int64, Timestamp
+from pymongo import InsertOne, MongoClient
+from pymongo.errors import BulkWriteError
+
+from integration.sharding.writers import code_of, wait_until
+from psdb.testing import ReplicaSet, ShardedCluster
+from psdb_wire.frames import build_op_msg
+from support.servers import RawClient, Server
+
+IDS = [0, 1, Int64(1), 1.0, True, "a", "longer", None, [1], {"$gt": 0}, {"a": 1}, 2, 3, 4]
+VALUES = [1, "x", [1], {"$a": 1}, None, float("inf"), Decimal128("1.0"), Timestamp(1, 0), "$5"]
+UPDATES = [
+    *({verb: {"v": value}} for verb in ("$set", "$inc", "$max", "$push") for value in VALUES[:5]),
+    *[{"$inc": {"n": 1}}] * 9, {"$set": {"_id": 9}}, {"$set": {"v.$": 1}}, {"$set": {"u": 1}},
+    {"$unset": {"u": 1}}, {"v": 1}, {}, [{"$set": {"v": 2}}], 5,
+]
+
+
+@pytest.fixture(scope="module", params=["one process", "replica set"])
+def client(request, tmp_path_factory):
+    flags = ("--setParameter", "enableTestCommands=1")
+    with (
+        ReplicaSet(1) if request.param == "replica set"
+        else Server.up(tmp_path_factory.mktemp("express") / "data", *flags)
+    ) as server, MongoClient(server.uri) as made:
+        yield made
+
+
+def express_count(client):
+    return client.admin.command("serverStatus")["load"]["expressRequests"]
+
+
+def drawn(rng):
+    query, update = {"_id": rng.choice(IDS)}, rng.choice(UPDATES)
+    more = rng.choice([{}] * 6 + [{"upsert": True}, {"upsert": 0}, {"unknown": 1}])
+    return rng.choice([
+        {"find": "c", "filter": query},
+        {"insert": "c", "documents": [{**query, "v": rng.choice(VALUES)}] * rng.choice([1, 1, 2])},
+        {"update": "c", "updates": [{"q": query, "u": update, **more}]},
+        {"findAndModify": "c", "query": query, "new": rng.random() < 0.5, "update": update, **more},
+        {"delete": "c", "deletes": [{"q": {"_id": rng.randrange(9)}, "limit": 1}]},
+    ])
+
+
+def history(client, extra, count=900):
+    """Return the answers to drawn commands, the events of their effects, and what is there."""
+    client.drop_database("same")
+    client.same.create_collection("c")
+    raw, rng, number = RawClient(client.address), random.Random(1), 0
+    sessions, seen = [{"id": Binary.from_uuid(uuid.uuid4())} for _ in range(2)], []
+    with client.same.c.watch() as stream:
+        for turn in range(count):
+            if turn == count // 3:  # without an index an insert takes a shorter way
+                client.same.c.delete_many({})
+                client.same.c.create_index("u", unique=True, sparse=True)
+            command = {**drawn(rng), "lsid": rng.choice(sessions)}
+            if "find" not in command:
+                command["txnNumber"] = Int64(number := number + 1)
+            if "$gt" in repr(command) and "upsert" in repr(command):
+                continue  # it would draw an _id
+            for _ in range(rng.choice([1, 1, 2])):
+                reply = raw.command({**command, **extra, "$db": "same"})
+                seen.append({k: v for k, v in reply.items() if "Time" not in k})
+        seen += client.same.c.find()
+        client.same.c.drop()
+        seen += [{k: v for k, v in one.items() if "Time" not in k and k != "_id"} for one in stream]
+    raw.close()
+    return [bson.encode(one) for one in seen]
+
+
+def test_the_same_answers_and_effects(client):
+    before = express_count(client)
+    on_the_road = history(client, {"comment": "no precedent has one"})
+    assert express_count(client) == before
+    assert history(client, {}) == on_the_road
+    assert express_count(client) > before + 100
+
+
+def test_what_the_road_asks_holds_at_once(client):
+    db, admin = client.asked, client.admin
+
+    def warm():
+        before = express_count(client)
+        for _ in range(10):
+            db.c.insert_one({})
+        assert express_count(client) > before
+
+    warm()
+    failing = {"failCommands": ["insert"], "errorCode": 2}
+    admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=failing)
+    assert code_of(db.c.insert_one, {}) == 2
+    db.command("collMod", "c", validator={"a": 1})
+    assert code_of(db.c.insert_one, {}) == 121
+    client.drop_database("asked")
+    warm()
+    admin.command("fsync", lock=True)
+    with ThreadPoolExecutor() as pool, MongoClient(*client.address) as other:
+        writing = pool.submit(db.c.insert_one, {})
+        wait_until(lambda: other.admin.command("currentOp", waitingForLock=True)["inprog"])
+        assert other.asked.c.count_documents({}) == 10
+        other.admin.command("fsyncUnlock")
+        writing.result()
+
+
+@pytest.mark.parametrize("options", [{}, {"compressors": "zlib"}])
+def test_an_answer_that_leaves_early_tells_of_what_all_can_see(client, options):
+    client.early.c.drop()
+    client.early.create_collection("c")
+    before = express_count(client)
+    with MongoClient(*client.address, **options) as writer, client.early.c.watch() as stream:
+        for n in range(60):
+            reply = writer.early.command("insert", "c", documents=[{"_id": n}])
+            assert client.early.c.find_one(n) == writer.early.c.find_one(n) == {"_id": n}
+            assert next(stream)["clusterTime"] == reply["operationTime"]
+            assert reply["$clusterTime"]["clusterTime"] >= reply["operationTime"]
+    assert express_count(client) > before + 120
+
+
+def test_the_inserts_of_a_bulk_write(client):
+    things = client.bulk.c
+    things.drop()
+    rows = [{"_id": n, "v": value} for n, value in enumerate([*VALUES, bson.DBRef("c", 1)] * 30)]
+    client.bulk_write([InsertOne(row, namespace="bulk.c") for row in rows])
+    assert list(things.find()) == rows
+    twice = bson.encode({"insert": 0, "document": {"_id": "first"}, "documenT": {"_id": "last"}})
+    operations = [twice.replace(b"documenT", b"document")]
+    operations += [bson.encode({"insert": 0, "document": {"_id": "next"}})]
+    body = bson.encode({"bulkWrite": 1, "nsInfo": [{"ns": "bulk.c"}], "$db": "admin"})
+    raw = RawClient(client.address)
+    assert raw.exchange(build_op_msg(1, 0, body, sequences=[("ops", operations)]))["nInserted"] == 2
+    raw.close()
+    assert things.distinct("_id", {"_id": {"$type": "string"}}) == ["last", "next"]
+
+
+def test_a_shorter_precedent_does_not_hide_a_longer_one(client):
+    things = client.hidden.c
+    things.insert_one({"_id": 1})
+    for _ in range(10):
+        list(things.find({"a": 1}))
+    before = express_count(client)
+    for _ in range(20):
+        things.find_one({"_id": 1})
+    assert express_count(client) > before + 10
+
+
+def test_commits(client):
+    things, before = client.commits.c, express_count(client)
+    with client.start_session() as session:
+        for n in range(20):
+            with session.start_transaction():
+                things.insert_one({"_id": n}, session=session)
+        session.commit_transaction()  # once more
+        assert express_count(client) > before + 15
+        session.start_transaction()
+        assert code_of(things.insert_one, {"_id": 1}, session=session) == 11000
+        assert code_of(session.commit_transaction) == 251
+        session.start_transaction()
+        for n in range(20, 40):
+            things.insert_one({"_id": n}, session=session)
+        assert things.count_documents({}, session=session) == 40
+        with client.start_session() as other, other.start_transaction():
+            assert code_of(things.insert_one, {"_id": 39}, session=other) == 112
+            other.abort_transaction()
+        assert code_of(things.insert_one, {"_id": 39}, session=session) == 11000
+        assert code_of(session.commit_transaction) == 251
+        session.start_transaction()
+        things.insert_one({"_id": "lost"}, session=session)
+        client.admin.command("killSessions", [session.session_id])
+        assert code_of(session.commit_transaction) == 251
+    assert things.distinct("_id") == list(range(20))
+
+
+def test_lanes_keep_the_books_of_the_road(client):
+    def counted():
+        status = client.admin.command("serverStatus")["opcounters"]
+        return [status[name] for name in ("insert", "query", "update")]
+
+    things, before, taken = client.books.c, counted(), express_count(client)
+    for key in [*range(-10, 10), *(bson.ObjectId() for _ in range(20))]:
+        things.insert_one({"_id": key, "n": 2**31 - 1})
+        things.update_one({"_id": key}, {"$inc": {"n": 1}})
+        assert things.find_one({"_id": key}) == {"_id": key, "n": 2**31}
+    assert [now - then for now, then in zip(counted(), before, strict=True)] == [40] * 3
+    assert express_count(client) > taken + 60
+
+
+@pytest.mark.parametrize("indexed", [False, True])
+@pytest.mark.parametrize("value", [*VALUES, Timestamp(0, 0)], ids=repr)
+def test_a_batch_with_one_odd_document(client, value, indexed):
+    things = client.batches.c
+    things.drop()
+    if indexed:
+        things.create_index("n")
+    rows = [{"_id": n, "v": value if n == 3 else 0} for n in range(6)]
+    with things.watch() as stream:  # what the log has
+        things.insert_many(rows)
+        logged = [next(stream)["fullDocument"] for _ in rows]
+    assert logged == list(things.find())
+    assert (logged == rows) == (value != Timestamp(0, 0))
+    for ids in ([6, 5.0, 7], [8, 8, 9]):
+        with pytest.raises(BulkWriteError) as caught:
+            things.insert_many([{"_id": one} for one in ids])
+        assert caught.value.details["nInserted"] == 1
+    assert things.distinct("_id") == [0, 1, 2, 3, 4, 5, 6, 8]
+    assert client.batches.command("validate", "c")["valid"]
+
+
+@pytest.mark.parametrize(("key", "options"), [
+    ({"a": 1}, {"unique": True}), ({"a": -1}, {}), ({"a": 1}, {"sparse": True, "unique": True}),
+    ({"a": "hashed"}, {}), ({"a": 1, "b": 1}, {}),
+    ({"a": 1}, {"unique": True, "collation": {"locale": "en", "strength": 1}}),
+    ({"a": 1}, {"unique": True, "partialFilterExpression": {"b": 1}}),
+])
+def test_batches_are_indexed_as_single_documents_are(client, key, options):
+    db, rng = client.by_batch, random.Random(2)
+    client.drop_database(db)
+    odd = [{}, {"a": None}, {"a": "x"}, {"a": "X"}, {"a": [1, 2]}, {"a": [3], "b": [4]}]
+    choices = odd + [{"a": n, "b": n % 2} for n in range(25)]
+    rows = [{"_id": n, **rng.choice(choices)} for n in range(90)]
+    for name, size in (("single", 1), ("batch", 3)):
+        db[name].create_index("first")
+        db[name].create_index(key, **options)
+        for at in range(0, len(rows), size):
+            db.command("insert", name, documents=rows[at : at + size], ordered=False)
+    assert list(db.batch.find().hint(key)) == list(db.single.find().hint(key))
+    assert list(db.batch.find()) == list(db.single.find())
+    assert db.command("validate", "batch")["valid"]
+
+
+def test_scans_of_a_collection_that_is_not_kept_decoded(client):
+    things = client.large.c
+    rows = [{"_id": n, "b": n % 7, "a": {"x": n % 5}, "pad": "x" * 9000} for n in range(1000)]
+    things.insert_many(rows)
+    for _ in range(2):
+        assert list(things.find({"a.x": 1, "b": 2})) == [
+            row for row in rows if (row["a"]["x"], row["b"]) == (1, 2)
+        ]
+        total = things.aggregate([{"$group": {"_id": None, "n": {"$sum": "$b"}}}]).next()["n"]
+        assert total == sum(row["b"] for row in rows)
+        first = things.find_one(sort=[("b", -1), ("_id", 1)])
+        assert first == max(rows, key=lambda row: row["b"])
+        things.update_one({"_id": 16}, {"$set": {"b": 99}})
+        rows[16]["b"] = 99
+    things.drop()
+
+
+def test_scans_by_blocks_show_every_write(client):
+    things = client.blocks.c
+    rows = {n: {"_id": n, "a": n % 500, "b": n % 3} for n in range(3000)}
+    things.insert_many(rows.values())
+
+    def check():
+        for spec in ({"a": 7}, {"a": 7, "b": 1}, {"b": 1}):
+            wanted = [row for row in rows.values() if spec.items() <= row.items()]
+            assert list(things.find(spec)) == wanted
+            whole = {**spec, "$expr": {"$gt": ["$_id", 1000]}}
+            assert list(things.find(whole)) == [row for row in wanted if row["_id"] > 1000]
+        examined = things.find({"a": 7}).explain()["executionStats"]["totalDocsExamined"]
+        assert examined == len(rows)
+
+    check()
+    things.update_one({"_id": 2000}, {"$set": {"a": 7}})
+    rows[2000]["a"] = 7
+    things.delete_one(rows.pop(1507))
+    things.delete_many({"_id": {"$gte": 200, "$lt": 800}})  # a whole block among them
+    rows = {n: row for n, row in rows.items() if not 200 <= n < 800}
+    for more in ([-1], [-2, -3]):
+        things.insert_many(rows.setdefault(n, {"_id": n, "a": 7, "b": 1}) for n in more)
+        check()
+    with things.find({"b": 1}, batch_size=300) as cursor:
+        seen = [next(cursor)["_id"]]
+        things.update_many({"_id": {"$gt": 1500}}, {"$set": {"b": 0}})
+        seen += [row["_id"] for row in cursor]
+    assert seen == [n for n, row in rows.items() if row["b"] == 1 and n <= 1500]
+    things.drop()
+
+
+@pytest.mark.parametrize(("body", "sequences"), [
+    ({"find": "c", "filter": {"_id": 1}, "limit": 1}, []),
+    ({"insert": "c"}, [("documents", [bson.encode({"a": "text"})])]),
+])
+def test_any_byte_of_a_known_request_may_be_wrong(client, body, sequences):
+    """The server's log is watched for bugs, as after every test."""
+    client.damaged.c.replace_one({"_id": 1}, {}, upsert=True)
+    good = build_op_msg(1, 0, bson.encode({**body, "$db": "damaged"}), sequences=sequences)
+    before = express_count(client)
+    for at in range(20, len(good)):
+        bad = good[:at] + bytes([good[at] ^ 0x81]) + good[at + 1 :]
+        with socket.create_connection(client.address, 30) as link, link.makefile("rb") as replies:
+            for message in [good] * 8 + [bad]:
+                link.sendall(message)
+                size = int.from_bytes(replies.read(4), "little")
+                reply = bson.decode(replies.read(size - 4)[17:])
+                assert reply["ok"] or (message is bad and reply["code"] != 1), (at, reply)
+    assert express_count(client) > before + 20
+    assert client.damaged.command("validate", "c")["valid"]
+
+
+@pytest.mark.slow
+def test_lanes_heed_what_a_shard_owns():
+    with ShardedCluster(shards=2) as cluster, MongoClient(cluster.uri) as routed:
+        admin, things = routed.admin, routed.owned.c
+        admin.command("enableSharding", "owned", primaryShard="shard0")
+        admin.command("shardCollection", "owned.c", key={"_id": 1})
+        host = routed.config.shards.find_one("shard0")["host"].rpartition("/")[2]
+        with MongoClient(host) as shard, routed.start_session() as session:
+            for n in range(40):
+                if n == 30:
+                    assert express_count(shard) > 25
+                    admin.command("moveChunk", "owned.c", find={"_id": 0}, to="shard1")
+                with session.start_transaction():
+                    things.insert_one({"_id": n}, session=session)
+                assert things.find_one(n) == {"_id": n}
+            assert things.distinct("_id") == list(range(40))

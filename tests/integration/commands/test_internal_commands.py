@@ -1,0 +1,133 @@
+"""Commands between servers are for servers: who else sends them gets 13, and nothing changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from bson.binary import Binary
+from bson.timestamp import Timestamp
+
+from psdb_configsvr.server import CONFIG_COMMANDS
+from psdb_server.auth.privileges import INTERNAL
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+from support.servers import RawClient, Server
+
+CLAIM = {"minWireVersion": 0, "maxWireVersion": 25}
+SAMPLES: dict[str, Any] = {
+    "array": [], "binary": b"", "bool": True, "count": 1, "hint": "x", "int": 1, "number": 1,
+    "object": {},
+    "string": "x.y", "timestamp": Timestamp(1, 1), "uuid": Binary(bytes(16), 4), "any": 1,
+    "safe bool": True, "objects": [], "string|object": "x", "object|array": {}, "whole": 1,
+    "exact": 1,
+}
+
+
+def internal(table: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return each internal command with all its fields, so that it would be run."""
+    found = []
+    for name, row in table.items():
+        if row.run is not None and row.needs is INTERNAL:
+            fields = {field.name: SAMPLES[field.kind] for field in row.fields}
+            found.append({name: SAMPLES[row.target], **fields, "$db": "admin"})
+    return found
+
+
+def key_file(folder: Path, key: str) -> list[str]:
+    """Return the flag for a file with this key."""
+    path = folder / f"{key}.key"
+    path.write_text(key, encoding="utf-8")
+    path.chmod(0o600)
+    return ["--keyFile", str(path)]
+
+
+@pytest.fixture(scope="module")
+def keyed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    folder = tmp_path_factory.mktemp("keyed")
+    path = folder / "data"
+    flag = key_file(folder, "ServersKey")
+    with Server(["configsvr", "--dbpath", str(path), *flag], path) as running:
+        yield running
+
+
+@pytest.fixture
+def raw(member_server: Server) -> Iterator[RawClient]:
+    client = RawClient(("127.0.0.1", member_server.port))
+    yield client
+    client.close()
+
+
+@pytest.fixture
+def raw_keyed(keyed: Server) -> Iterator[RawClient]:
+    client = RawClient(("127.0.0.1", keyed.port))
+    yield client
+    client.close()
+
+
+def test_clients_may_run_none_of_them(raw: RawClient) -> None:
+    commands = internal(MEMBER_COMMANDS)
+    assert len(commands) > 20
+    assert raw.command({"hello": 1, "$db": "admin"})["ok"] == 1
+    codes = {next(iter(command)): raw.command(command).get("code") for command in commands}
+    assert codes == dict.fromkeys(codes, 13)
+    error = raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["errmsg"]
+    assert error == (
+        'not authorized on admin to execute command { _shardsvrOrphans: 1, $db: "admin" }'
+    )
+
+
+def test_nor_a_config_servers(raw_keyed: RawClient) -> None:
+    commands = internal(CONFIG_COMMANDS)
+    codes = {next(iter(command)): raw_keyed.command(command).get("code") for command in commands}
+    assert codes == dict.fromkeys(codes, 13)
+    databases = raw_keyed.command({"listDatabases": 1, "$db": "admin"})["databases"]
+    assert {row["name"] for row in databases} <= {"admin", "config", "local"}
+
+
+def test_a_claim_is_enough_where_there_is_no_key(raw: RawClient) -> None:
+    """As members of an earlier release make it, which know nothing else."""
+    raw.claim()
+    assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["ok"] == 1
+
+
+def test_a_claim_is_worth_nothing_where_there_is_one(raw_keyed: RawClient) -> None:
+    hello = raw_keyed.command({"hello": 1, "internalClient": CLAIM, "$db": "admin"})
+    assert hello["ok"] == 1
+    assert "clusterNonce" not in hello
+    assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
+    hello = {"hello": 1, "internalClient": CLAIM, "clusterNonce": b"n" * 32, "$db": "admin"}
+    assert len(raw_keyed.command(hello)["clusterNonce"]) == 32
+    assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
+
+
+@pytest.mark.parametrize("proofs", [[], [b""], [b"p" * 32], [None], "proof"])
+def test_who_cannot_prove_it_is_refused(raw_keyed: RawClient, proofs: Any) -> None:
+    for greeted in (False, True):
+        if greeted:
+            raw_keyed.command({
+                "hello": 1, "internalClient": CLAIM, "clusterNonce": b"n" * 32, "$db": "admin",
+            })
+        reply = raw_keyed.command({"_psdbLogin": 1, "proofs": proofs, "$db": "admin"})
+        assert reply["code"] == (18 if type(proofs) is list and proofs != [None] else 14)
+        assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
+
+
+@pytest.mark.parametrize(("key", "reason"), [
+    ("", "only one of the two servers has a key"), ("AnotherKey", "the servers' keys differ"),
+    ("ServersKey", None),
+])
+def test_a_router_needs_the_config_servers_key(
+    keyed: Server, tmp_path: Path, key: str, reason: str | None
+) -> None:
+    flag = key_file(tmp_path, key) if key else []
+    arguments = ["router", "--configdb", f"127.0.0.1:{keyed.port}", *flag]
+    with Server(arguments, tmp_path / "router") as router:
+        client = RawClient(("127.0.0.1", router.port))
+        reply = client.command({"listShards": 1, "$db": "admin"})
+        client.close()
+    if reason is None:
+        assert reply["shards"] == []
+    else:
+        assert (reply["code"], reply["errmsg"]) == (18, f"Authentication failed: {reason}")

@@ -1,0 +1,245 @@
+"""`local.oplog.rs` as tailers and `mongorestore` use it: read, followed, and applied elsewhere."""
+
+from __future__ import annotations
+
+import os
+import random
+import shutil
+import subprocess
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from bson import SON, Timestamp
+from pymongo import CursorType, MongoClient
+from pymongo.collection import Collection
+from pymongo.database import Database
+from pymongo.errors import OperationFailure
+
+from e2e.cluster.up import Cluster, wait_until
+from support.servers import ROOT
+
+Client = MongoClient[dict[str, Any]]
+Db = Database[dict[str, Any]]
+TOOLS = os.environ.get("PSDB_MONGO_TOOLS", "")
+"""The folder of `mongodump` and `mongorestore`, where they are not on the path."""
+
+
+def deployment(folder: Path) -> Iterator[Client]:
+    flags = ("--replset", "rs0", "--replicas", "1", "--durability", "none")
+    with Cluster(folder / "data", *flags) as running, MongoClient(running.uri) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+    yield from deployment(tmp_path_factory.mktemp("source"))
+
+
+@pytest.fixture(scope="module")
+def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+    yield from deployment(tmp_path_factory.mktemp("target"))
+
+
+def oplog(client: Client) -> Collection[dict[str, Any]]:
+    return client.local["oplog.rs"]
+
+
+def newest(client: Client) -> Timestamp:
+    found: Timestamp = next(oplog(client).find().sort("$natural", -1).limit(1))["ts"]
+    return found
+
+
+def test_an_entry_for_each_operation(source: Client) -> None:
+    things, start = source.each.things, newest(source)
+    things.insert_many([{"_id": number} for number in range(3)])
+    things.update_many({}, {"$set": {"a": 1}})
+    things.delete_many({"_id": {"$gt": 0}})
+    things.insert_one({"_id": 9})
+    query = {"ts": {"$gt": start}, "ns": "each.things"}
+    found = list(oplog(source).find(query))
+    assert "".join(entry["op"] for entry in found) == "iiiuuuddi"
+    times = [entry["ts"] for entry in found]
+    assert times == sorted(set(times))
+    for time in times:  # whoever goes on behind any of them misses nothing
+        behind = oplog(source).find({"ts": {"$gt": time}, "ns": "each.things"})
+        assert [entry["ts"] for entry in behind] == [one for one in times if one > time]
+    backwards = oplog(source).find({**query, "ts": {"$gt": start, "$lte": times[5]}})
+    assert [entry["ts"] for entry in backwards.sort("$natural", -1)] == times[5::-1]
+    assert oplog(source).count_documents(query) == 9
+    assert oplog(source).distinct("op", query) == ["d", "i", "u"]
+    by_operation = oplog(source).find(query, {"op": 1, "_id": 0}).sort("op", 1).limit(3)
+    assert [entry["op"] for entry in by_operation] == ["d", "d", "i"]
+
+
+def test_a_transaction_is_one_entry(source: Client) -> None:
+    things = source.whole.create_collection("things")
+    start = newest(source)
+    with source.start_session() as session, session.start_transaction():
+        things.insert_one({"_id": 1}, session=session)
+        things.update_one({"_id": 1}, {"$set": {"a": 1}}, session=session)
+    (entry,) = oplog(source).find({"ts": {"$gt": start}, "o.applyOps": {"$exists": True}})
+    assert (entry["op"], entry["ns"]) == ("c", "admin.$cmd")
+    assert [one["op"] for one in entry["o"]["applyOps"]] == ["i", "u"]
+
+
+def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
+    things = source.far.things
+    things.insert_one({"_id": "first"})
+    for number in range(40):
+        things.insert_one({"_id": number, "pad": "x" * 1_000_000})
+    first = next(oplog(source).find({"ns": "far.things"}, {"o._id": 1}))
+    assert first["o"] == {"_id": "first"}
+    things.drop()
+
+
+def test_a_tail_gives_each_entry_once(source: Client) -> None:
+    things = source.tailed.things
+    tail = oplog(source).find(
+        {"ts": {"$gt": newest(source)}, "ns": "tailed.things"},
+        cursor_type=CursorType.TAILABLE_AWAIT,
+    ).max_await_time_ms(200)
+    seen: list[Any] = []
+    for start in range(0, 50, 10):
+        things.insert_many([{"_id": start + number} for number in range(10)])
+        wait_until("the entries", lambda: seen.extend(tail) or len(seen) >= start + 10)  # noqa: B023
+    assert [entry["o"]["_id"] for entry in seen] == list(range(50))
+    assert tail.alive
+
+
+@pytest.mark.long
+def test_a_quiet_set_writes_entries(source: Client) -> None:
+    start = newest(source)
+    query = {"ts": {"$gt": start}, "op": "n", "o.msg": "periodic noop"}
+    wait_until("an entry", lambda: oplog(source).find_one(query))
+
+
+# -- applying --------------------------------------------------------------------------------------
+
+
+def change(db: Db, seed: int, count: int, *, renames: bool = False) -> None:
+    """Change a database in all ways that the oplog has an entry for."""
+    chosen = random.Random(seed)
+    things = db.things
+    for number in range(count):
+        key = chosen.randrange(40)
+        match chosen.randrange(8):
+            case 0:
+                things.replace_one({"_id": key}, {"r": number}, upsert=True)
+            case 1:
+                things.delete_one({"_id": key})
+            case 2:
+                things.update_many({"_id": {"$gte": key, "$lt": 40}}, {"$inc": {"all": 1}})
+            case 3:
+                things.insert_many([{"_id": f"{seed}-{number}-{at}"} for at in range(3)])
+            case 4:
+                with db.client.start_session() as session:
+                    session.with_transaction(lambda one, number=number: (  # type: ignore[misc]
+                        db.others.insert_one({"_id": f"{seed}-{number}"}, session=one),
+                        things.update_one({"_id": "sum"}, {"$inc": {"n": 1}}, True, session=one),
+                    ))
+            case 5 if number % 5 == 0:
+                db[f"new-{seed}-{number}"].insert_one({"_id": 1})
+                if renames:
+                    db[f"new-{seed}-{number}"].rename(f"named-{seed}-{number}")
+            case _:
+                things.update_one({"_id": key}, {
+                    "$set": {"in.n": number}, "$unset": {"r": 1},
+                    "$push": {"list": {"$each": [number, {"x": number}], "$slice": -4}},
+                }, upsert=True)  # fmt: skip
+
+
+def contents(db: Db) -> dict[str, Any]:
+    """Return all documents of a database, by collection."""
+    return {
+        name: list(db[name].find().sort("_id", 1)) for name in sorted(db.list_collection_names())
+    }
+
+
+def apply(entry: dict[str, Any], client: Client) -> None:
+    """Apply an entry of the oplog as `mongorestore` does."""
+    if entry["op"] == "n" or entry["ns"].startswith(("config.", "local.")):
+        return
+    names = ("op", "ns", "o", "o2")
+    plain = {name: entry[name] for name in names if name in entry}
+    if entry["ns"] == "admin.$cmd" and "applyOps" in entry["o"]:
+        for one in entry["o"]["applyOps"]:
+            apply(one, client)
+    else:
+        client.admin.command(SON(applyOps=[plain]))
+
+
+def test_an_oplog_applied_elsewhere_makes_the_same_database(
+    source: Client, target: Client
+) -> None:
+    start = newest(source)
+    db = source.replayed
+    db.create_collection("things")
+    db.create_collection("others")
+    change(db, 1, 150, renames=True)
+    db.command("collMod", "things", validationLevel="moderate")
+    for entry in oplog(source).find({"ts": {"$gt": start}}):
+        apply(entry, target)
+    assert contents(target.replayed) == contents(db)
+
+
+def tool(name: str) -> str:
+    found = shutil.which(name, path=TOOLS or None) or shutil.which(name, path=ROOT / ".tools/bin")
+    if found is None:
+        pytest.skip(f"{name} is not installed")
+    return found
+
+
+def test_a_dump_with_oplog_is_restored_as_of_its_end(
+    source: Client, target: Client, tmp_path: Path
+) -> None:
+    dump, restore = tool("mongodump"), tool("mongorestore")
+    db = source.dumped
+    db.things.insert_many([{"_id": number, "pad": "x" * 2000} for number in range(2000)])
+    db.others.insert_one({"_id": 0})
+    writers = [threading.Thread(target=change, args=(db, seed, 150)) for seed in (1, 2)]
+    for writer in writers:
+        writer.start()
+    folder = str(tmp_path / "dump")
+    subprocess.run([dump, "--uri", uri(source), "--oplog", "--out", folder], check=True)
+    for writer in writers:
+        writer.join()
+    end = newest_in(Path(folder) / "oplog.bson")
+    subprocess.run([restore, "--uri", uri(target), "--oplogReplay", "--drop", folder], check=True)
+    for entry in oplog(source).find({"ts": {"$gt": end}}):  # what was written after the dump
+        apply(entry, target)
+    assert contents(target.dumped) == contents(db)
+
+
+def uri(client: Client) -> str:
+    host, port = client.address or ("", 0)
+    return f"mongodb://{host}:{port}/?replicaSet=rs0"
+
+
+def newest_in(path: Path) -> Timestamp:
+    from bson import decode_all
+
+    found: Timestamp = decode_all(path.read_bytes())[-1]["ts"]
+    return found
+
+
+REFUSED: list[tuple[Any, int]] = [
+    ([{"op": "i", "ns": "no.such", "o": {"_id": 1}}], 26),
+    ([{"op": "x", "ns": "a.b", "o": {"_id": 1}}], 2),
+    ([{"op": "i", "o": {"_id": 1}}], 20),
+    ([{"op": "i", "ns": "a.b"}], 40414),
+    ([{"op": "i", "ns": "a.b", "o": {}, "nonsense": 1}], 40415),
+    ([{"op": "c", "ns": "a.$cmd", "o": {"nonsense": 1}}], 2),
+    ([{"op": "c", "ns": "a.$cmd", "o": {"createIndexes": "b"}}], 115),
+    (["nonsense"], 14),
+    (5, 14),
+]
+
+
+@pytest.mark.parametrize(("operations", "code"), REFUSED)
+def test_operations_that_are_refused(target: Client, operations: Any, code: int) -> None:
+    with pytest.raises(OperationFailure) as caught:
+        target.admin.command(SON(applyOps=operations))
+    assert caught.value.code == code

@@ -1,0 +1,38 @@
+"""All members of a set stop for longer than an election takes, as on a laptop that sleeps."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from support.replication_kit import Replicas, until
+
+ASLEEP_SECONDS = 6.0
+BACK_SECONDS_MAX = 10.0
+
+
+@pytest.mark.long
+def test_a_set_goes_on_after_all_its_processes_were_stopped(tmp_path: Path) -> None:
+    with Replicas(tmp_path, 3) as replicas:
+        replicas.initiate()
+        client = replicas.client()
+        client.t.c.insert_one({"_id": 0})
+        cursor = client.t.c.find({}, batch_size=1)
+        processes = [one.process.pid for one in replicas.members if one.process is not None]
+        for pid in processes:
+            os.kill(pid, signal.SIGSTOP)
+        time.sleep(ASLEEP_SECONDS)
+        for pid in processes:
+            os.kill(pid, signal.SIGCONT)
+        second = {"_id": 1}
+        until(
+            lambda: client.t.c.replace_one(second, second, upsert=True).acknowledged,
+            BACK_SECONDS_MAX,
+        )
+        assert next(cursor)["_id"] == 0
+        until(replicas.settled)
+        assert client.t.c.count_documents({}) == 2

@@ -1,0 +1,239 @@
+"""Transactions through routers over several shards, and snapshots of sharded collections."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pymongo
+import pytest
+from bson.int64 import Int64
+from pymongo.client_session import ClientSession
+from pymongo.errors import OperationFailure
+
+from integration.sharding.conftest import Sharded
+from support.servers import RawClient
+
+
+@pytest.fixture
+def accounts(
+    sharded: Sharded, db: pymongo.database.Database
+) -> Iterator[pymongo.collection.Collection]:
+    """Give a collection whose documents below 0 are on one shard, and the others on another.
+
+    It is that of a client whose sessions nobody else has used.
+    """
+    admin, ns = sharded.client.admin, f"{db.name}.accounts"
+    admin.command("enableSharding", db.name, primaryShard=shards(sharded)[0])
+    admin.command("shardCollection", ns, key={"n": 1})
+    admin.command("split", ns, middle={"n": 0})
+    admin.command("moveChunk", ns, find={"n": 0}, to=shards(sharded)[1])
+    db.accounts.insert_many([{"_id": n, "n": n, "money": 10} for n in range(-3, 3)])
+    with pymongo.MongoClient(f"mongodb://127.0.0.1:{sharded.ports[0]}/") as client:
+        yield client[db.name].accounts
+
+
+@pytest.fixture
+def session(accounts: Any) -> Iterator[ClientSession]:
+    with accounts.database.client.start_session() as started:
+        yield started
+
+
+def shards(sharded: Sharded) -> list[str]:
+    return [row["_id"] for row in sharded.client.admin.command("listShards")["shards"]]
+
+
+def add(accounts: Any, n: int, money: int, session: ClientSession) -> None:
+    accounts.update_one({"n": n}, {"$inc": {"money": money}}, session=session)
+
+
+def test_one_that_keeps_to_one_shard(accounts: Any, session: ClientSession) -> None:
+    def transfer(session: ClientSession) -> list[int]:
+        add(accounts, 1, -5, session)
+        add(accounts, 2, 5, session)
+        return [row["money"] for row in accounts.find({"n": {"$gte": 1}}, session=session)]
+
+    assert session.with_transaction(transfer) == [5, 15]
+    assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 10, 10, 5, 15]
+
+
+def test_one_over_several_shards(accounts: Any, session: ClientSession) -> None:
+    """Nobody sees a part of it, and nothing of it is there when it is aborted."""
+
+    def transfer(session: ClientSession) -> list[int]:
+        add(accounts, 1, -5, session)
+        add(accounts, -1, 5, session)
+        accounts.insert_one({"_id": 9, "n": 9, "money": 0}, session=session)
+        accounts.delete_one({"n": -3}, session=session)
+        assert accounts.distinct("money") == [10]
+        return [row["money"] for row in accounts.find(session=session).sort("n")]
+
+    assert session.with_transaction(transfer) == [10, 15, 10, 5, 10, 0]
+    after = list(accounts.find().sort("n"))
+    assert [row["money"] for row in after] == [10, 15, 10, 5, 10, 0]
+    session.start_transaction()
+    accounts.update_many({}, {"$inc": {"money": 1}}, session=session)
+    session.abort_transaction()
+    accounts.update_many({}, {"$inc": {"money": 0}})  # which waits for nobody
+    assert list(accounts.find().sort("n")) == after
+
+
+def test_one_part_that_failed_ends_all(accounts: Any, session: ClientSession) -> None:
+    session.start_transaction()
+    add(accounts, -1, 5, session)
+    add(accounts, 1, -5, session)
+    with pytest.raises(OperationFailure, match="E11000"):
+        accounts.insert_one({"_id": 2, "n": 2}, session=session)
+    with pytest.raises(OperationFailure) as ended:
+        session.commit_transaction()
+    assert ended.value.code == 251
+    assert ended.value.has_error_label("TransientTransactionError")
+    accounts.update_many({}, {"$inc": {"money": 0}})
+    assert accounts.distinct("money") == [10]
+
+
+def test_a_commit_that_is_sent_again(accounts: Any, session: ClientSession) -> None:
+    session.start_transaction()
+    add(accounts, -1, 5, session)
+    add(accounts, 1, -5, session)
+    for _ in range(3):
+        session.commit_transaction()
+    assert accounts.find_one({"n": 1})["money"] == 5
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_another_router_tells_how_one_over_several_shards_has_ended(
+    sharded: Sharded, accounts: Any, session: ClientSession, commits: bool
+) -> None:
+    session.start_transaction()
+    assert accounts.count_documents({}, session=session) == 6
+    assert not session._transaction.recovery_token  # who has only read begins anew
+    add(accounts, -1, 5, session)
+    add(accounts, 1, -5, session)
+    token = session._transaction.recovery_token
+    assert token == {"recoveryShardId": shards(sharded)[0]}
+    command = {
+        "commitTransaction": 1, "lsid": session.session_id, "autocommit": False,
+        "txnNumber": Int64(session._server_session.transaction_id), "recoveryToken": token,
+        "$db": "admin",
+    }
+    if commits:
+        session.commit_transaction()
+        assert raw(sharded.ports[1], command)["ok"] == 1
+    else:
+        assert raw(sharded.ports[1], command)["code"] == 251
+        with pytest.raises(OperationFailure) as late:
+            session.commit_transaction()
+        assert late.value.code == 251
+    assert accounts.find_one({"n": 1})["money"] == (5 if commits else 10)
+    assert accounts.find_one({"n": -1})["money"] == (15 if commits else 10)
+
+
+def test_two_that_change_the_same(accounts: Any, session: ClientSession) -> None:
+    with accounts.database.client.start_session() as other:
+        for one, first, second in ((session, 1, -1), (other, -2, 1)):
+            one.start_transaction()
+            add(accounts, first, 1, one)
+            if one is other:
+                with pytest.raises(OperationFailure) as conflict:
+                    add(accounts, second, 1, one)
+                assert conflict.value.code == 112
+                assert conflict.value.has_error_label("TransientTransactionError")
+            else:
+                add(accounts, second, 1, one)
+        other.abort_transaction()
+        session.commit_transaction()
+    assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 11, 10, 11, 10]
+
+
+def test_collections_on_several_shards_made_in_one(
+    sharded: Sharded, accounts: Any, session: ClientSession
+) -> None:
+    client, name = accounts.database.client, f"{accounts.database.name}_other"
+    client.admin.command("enableSharding", name, primaryShard=shards(sharded)[1])
+    try:
+        with session.start_transaction():
+            accounts.database.made.insert_one({"_id": 1}, session=session)
+            client[name].made.insert_one({"_id": 2}, session=session)
+            assert accounts.database.list_collection_names() == ["accounts"]
+        assert [one.find_one()["_id"] for one in (accounts.database.made, client[name].made)] == [
+            1, 2,
+        ]
+    finally:
+        client.drop_database(name)
+
+
+def test_a_commit_through_another_router(
+    sharded: Sharded, accounts: Any, session: ClientSession
+) -> None:
+    """It says how the transaction has ended, and ends one that has not: its commit comes late."""
+    for commits in (True, False):
+        session.start_transaction()
+        add(accounts, 1, 1, session)
+        number, token = session._server_session.transaction_id, session._transaction.recovery_token
+        lsid = session.session_id
+        assert token == {"recoveryShardId": shards(sharded)[1]}
+        if commits:
+            session.commit_transaction()
+        command = {
+            "commitTransaction": 1, "lsid": lsid, "txnNumber": Int64(number), "autocommit": False,
+            "recoveryToken": token, "$db": "admin",
+        }
+        reply = raw(sharded.ports[1], command)
+        if commits:
+            assert reply["ok"] == 1
+        else:
+            assert (reply["code"], reply["errorLabels"]) == (251, ["TransientTransactionError"])
+            with pytest.raises(OperationFailure) as late:
+                session.commit_transaction()
+            assert late.value.code == 251
+    assert accounts.find_one({"n": 1})["money"] == 11
+
+
+def test_a_chunk_that_moves_ends_it(
+    sharded: Sharded, accounts: Any, session: ClientSession
+) -> None:
+    session.start_transaction()
+    add(accounts, 1, 1, session)
+    sharded.client.admin.command(
+        "moveChunk", accounts.full_name, find={"n": 0}, to=shards(sharded)[2]
+    )
+    with pytest.raises(OperationFailure) as moved:
+        session.commit_transaction()
+    assert moved.value.has_error_label("TransientTransactionError")
+    session.with_transaction(lambda session: add(accounts, 1, 1, session))
+    assert accounts.find_one({"n": 1})["money"] == 11
+
+
+def test_a_snapshot_of_several_shards(accounts: Any) -> None:
+    with accounts.database.client.start_session(snapshot=True) as session:
+        assert accounts.count_documents({}) == 6
+        before = list(accounts.find(session=session).sort("n"))
+        accounts.update_many({}, {"$inc": {"money": 1}})
+        accounts.delete_one({"n": -3})
+        assert list(accounts.find(session=session).sort("n").batch_size(2)) == before
+        assert accounts.distinct("money", session=session) == [10]
+        total = accounts.aggregate(
+            [{"$group": {"_id": None, "money": {"$sum": "$money"}}}], session=session
+        )
+        assert list(total) == [{"_id": None, "money": 60}]
+    assert accounts.distinct("money") == [11]
+
+
+def test_a_snapshot_older_than_a_move(sharded: Sharded, accounts: Any) -> None:
+    """The new owner has copies, which are younger: it cannot show what was there."""
+    with accounts.database.client.start_session(snapshot=True) as session:
+        assert len(list(accounts.find(session=session))) == 6
+        sharded.client.admin.command(
+            "moveChunk", accounts.full_name, find={"n": 0}, to=shards(sharded)[2]
+        )
+        with pytest.raises(OperationFailure) as unavailable:
+            list(accounts.find(session=session))
+        assert unavailable.value.code in (239, 246)
+
+
+def raw(port: int, command: dict[str, Any]) -> dict[str, Any]:
+    client = RawClient(("127.0.0.1", port))
+    reply = client.command(command)
+    client.close()
+    return reply

@@ -1,0 +1,24 @@
+"""A planted fault."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Fault:
+    """One fault.
+
+    Attributes:
+        name: Says what is broken.
+        patches: `(module, old text, new text)`; the old text occurs once.
+        finders: Who looks for it.
+        script: The script of tests/unit/raft/scripts that shows it, if one does; for the finder `test`
+            a test, as `module:function`, with its argument behind another colon.
+
+    """
+
+    name: str
+    patches: tuple[tuple[str, str, str], ...]
+    finders: tuple[str, ...] = ("scripts", "storm")
+    script: str = ""

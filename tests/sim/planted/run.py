@@ -1,0 +1,130 @@
+"""Plant a fault in a process of its own and look for it.
+
+    PYTHONPATH=tests:. python -m sim.planted.run "no pre-vote"
+    PYTHONPATH=tests:. python -m sim.planted.run --all
+
+Says who noticed what; ends with 1 when nobody did.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from _pytest.outcomes import Failed
+
+from sim.planted.fault import Fault
+from sim.planted.hook import ROOT, plant
+from sim.planted.table import FAULTS
+
+STORMS_MAX = 400
+SIM_SEEDS_MAX = 40
+
+
+def by_scripts(fault: Fault) -> str:
+    """Run the fault's script."""
+    if not fault.script:
+        return ""
+    from unit.raft.scripting import check
+
+    try:
+        check(Path(__file__).parents[2] / "raft/scripts" / f"{fault.script}.txt", rewrite=False)
+    except AssertionError as error:
+        return f"{fault.script}.txt: {type(error).__name__}"
+    return ""
+
+
+def by_storm(fault: Fault) -> str:
+    """Run storms until one breaks."""
+    from unit.raft.storm import Storm
+
+    for seed in range(STORMS_MAX):
+        try:
+            Storm(seed).run()
+        except (AssertionError, KeyError, IndexError) as error:
+            return f"storm {seed}: {type(error).__name__} {str(error)[:80]}"
+    return ""
+
+
+def by_sim(fault: Fault) -> str:
+    """Run simulated replica sets until one breaks."""
+    from sim.replica_scenario import run_seed
+
+    for seed in range(SIM_SEEDS_MAX):
+        try:
+            run_seed(seed)
+        except Exception as error:
+            return f"simulation {seed}: {type(error).__name__} {str(error)[:80]}"
+    return ""
+
+
+def by_test(fault: Fault) -> str:
+    """Run the test that plays what the rule prevents."""
+    module, name, *arguments = fault.script.split(":")
+    test = getattr(importlib.import_module(module), name)
+    try:
+        test(*arguments)
+    except (Exception, Failed) as error:
+        return f"{name}: {type(error).__name__} {str(error)[:80]}"
+    return ""
+
+
+def by_transactions(fault: Fault) -> str:
+    """Run simulated clusters with transactions until one breaks."""
+    from sim.ambushed_commits import AmbushedCommits
+
+    for seed in range(SIM_SEEDS_MAX):
+        try:
+            AmbushedCommits(seed).run()
+        except Exception as error:
+            return f"seed {seed}: {type(error).__name__} {str(error)[:80]}"
+    return ""
+
+
+FINDERS = {
+    "scripts": by_scripts, "sim": by_sim, "storm": by_storm, "test": by_test,
+    "transactions": by_transactions,
+}
+
+
+def find(name: str, *finders: str) -> int:
+    """Look for one fault here: by its own finders, unless some are named."""
+    fault = next(fault for fault in FAULTS if fault.name == name)
+    plant(fault.patches)
+    for finder in finders or fault.finders:
+        found = FINDERS[finder](fault)
+        if found:
+            print(f"{name}: {found}", flush=True)
+            return 0
+    print(f"{name}: NOBODY NOTICED", flush=True)
+    return 1
+
+
+def find_apart(name: str, seconds: float = 900.0, *finders: str) -> tuple[int, str]:
+    """Look for one fault in another process."""
+    env = {**os.environ, "PYTHONPATH": f"{ROOT}/tests:{ROOT}"}
+    done = subprocess.run(
+        [sys.executable, "-m", "sim.planted.run", name, *finders], capture_output=True, text=True,
+        env=env, cwd=ROOT, timeout=seconds, check=False,
+    )
+    return done.returncode, done.stdout.strip() or done.stderr.strip()[-400:]
+
+
+def main(arguments: list[str]) -> int:
+    """Run what the command line asks for."""
+    if arguments != ["--all"]:
+        return find(*arguments)
+    missed = 0
+    for fault in FAULTS:
+        code, text = find_apart(fault.name)
+        print(text, flush=True)
+        missed += bool(code)
+    print(f"{len(FAULTS)} faults, {missed} not noticed")
+    return 1 if missed else 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main(sys.argv[1:]))

@@ -1,0 +1,47 @@
+"""Rules of change streams, left out one at a time in a copy of the code: a script misses each."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from support.servers import ROOT
+
+MEMBER, ROUTER = "shardsvr/psdb_shardsvr/change_streams/", "router/psdb_router/change_streams/"
+RULES = {
+    "what_is_decided_late": (MEMBER + "stream.py", "self._settled(changes),", "changes,"),
+    "events_come_in_its_order": (MEMBER + "events.py", "if not staged:", "if True:"),
+    "a_quiet_shard": (ROUTER + "merged.py", "stream.tell(time)", "pass"),
+    "a_shard_that_joins": (ROUTER + "opening.py", "routing.shards()) > 1", "routing.shards()) < 0"),
+    "of_a_removed_shard": (ROUTER + "opening.py", "if begin < lost:", "if False:"),
+    "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),
+    "from_before_the_upgrade": (MEMBER + "feed.py", "entry.format == 1", "False"),
+}
+"""By a part of the script's name: the file, the rule's text, and what stands in its place."""
+
+
+@pytest.mark.parametrize("script", RULES)
+def test_the_rule_is_in_the_code(script):
+    path, rule, _ = RULES[script]
+    assert (ROOT / path).read_text().count(rule) == 1
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("script", RULES)
+def test_it_is_missed(script, tmp_path):
+    path, rule, instead = RULES[script]
+    copy = tmp_path / "copy"
+    shutil.copytree(ROOT, copy, symlinks=True, ignore=shutil.ignore_patterns(".*", "node_modules"))
+    (copy / path).write_text((ROOT / path).read_text().replace(rule, instead))
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-qx", "--timeout=60", "tests/integration/change_streams", "-k",
+         script],
+        cwd=copy, env={**os.environ, "PYTHONPATH": str(copy / "src")}, capture_output=True,
+        text=True, check=False,
+    )
+    assert "1 failed" in done.stdout, done.stdout

@@ -1,0 +1,141 @@
+"""Rules of transactions, left out one at a time: a test plays what each prevents, or seeds do."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sim.planted.fault import Fault
+
+PREPARED: Final = "psdb_store.transactions.prepared"
+COMMANDS: Final = "psdb_shardsvr.commands.transactions"
+TWO_PHASES: Final = "psdb_shardsvr.transactions.two_phase_commit"
+SECTIONS: Final = "psdb_shardsvr.sharding.critical_sections"
+
+
+def _left_out(name: str, test: str, module: str, old: str, new: str = "") -> Fault:
+    return Fault(name, ((module, old, new),), finders=("test",), script=test)
+
+
+def _by_both(name: str, test: str, module: str, old: str, new: str = "") -> Fault:
+    return Fault(name, ((module, old, new),), finders=("test", "transactions"), script=test)
+
+
+def _by_seeds(name: str, module: str, old: str, new: str = "") -> Fault:
+    return Fault(name, ((module, old, new),), finders=("transactions",))
+
+
+FAULTS: tuple[Fault, ...] = (
+    _by_both(
+        "a view does not wait for what is prepared before it",
+        "sim.test_interleavings:test_a_view_waits_for_what_is_prepared_before_it",
+        "psdb_shardsvr.transactions.waiting",
+        "    while (one := prepared.undecided(name, at)) is not None:\n",
+        "    while (one := prepared.undecided(name, 0)) is not None:\n",
+    ),
+    _left_out(
+        "a commit's entry may come before the time it tells",
+        "store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
+        "psdb_store.log.log_writer",
+        "            self._clock.restore(session.commit_time)", "            pass",
+    ),
+    _by_both(
+        "what was prepared counts from the time of each shard's own entry",
+        "store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
+        PREPARED, "self._catalogue.by_uuid[uuid], effect, at)",
+        "self._catalogue.by_uuid[uuid], effect, prepared.at)",
+    ),
+    _left_out(
+        "history goes before transactions that need it are over",
+        "store.test_versions:test_what_transactions_may_come_for_is_held",
+        "psdb_store.records.mvcc", "wall > held_ms or ",
+    ),
+    _left_out(
+        "the numbers of prepared records are given again",
+        "store.test_prepared:test_the_numbers_of_its_records_are_kept_by_the_next_primary",
+        PREPARED, "            c.next_rid = max(c.next_rid, rid + 1)\n",
+    ),
+    _by_both(
+        "a checkpoint forgets what is prepared",
+        "store.test_prepared:test_it_keeps_records_keys_and_numbers_until_it_is_decided:clean",
+        PREPARED, "            for one in self.known.values()\n        ]\n",
+        "            for one in ()\n        ]\n",
+    ),
+    _by_both(
+        "a vote does not wait until it is committed",
+        "sim.test_interleavings:test_a_vote_waits_until_it_cannot_be_undone",
+        "psdb_shardsvr.middleware", 'command.name != "abortTransaction"',
+        'command.name not in ("abortTransaction", "_shardsvrPrepareTransaction")',
+    ),
+    _left_out(
+        "a primary that has written nothing is believed",
+        "sim.test_interleavings:"
+        "test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing",
+        "psdb_shardsvr.writes.replicated", "await replica_set.waiters.linearize()", "pass",
+    ),
+    _left_out(
+        "what was only read is not confirmed",
+        "sim.test_interleavings:test_what_was_read_elsewhere_may_be_undone",
+        "psdb_router.transactions.commands",
+        "    if not transaction.are_reads_confirmed:\n", "    if False:\n",
+    ),
+    _by_both(
+        "a key that others have taken since the snapshot is a duplicate",
+        "store.test_transactions:test_keys_that_others_have_taken_since_are_conflicts",
+        "psdb_store.transactions.staged",
+        "not in self.records:\n            raise write_conflict()\n",
+        "not in self.records:\n"
+        '            raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)\n',
+    ),
+    _left_out(
+        "changes of the catalogue do not wait for what is prepared",
+        "store.test_prepared:test_changes_of_the_catalogue_wait_for_the_decision:",
+        "psdb_store.transactions.open",
+        "        return next(filter(None, map(prepared.undecided, names)), None)\n",
+        "        return None if prepared else None\n",
+    ),
+    _by_both(
+        "who asks how a transaction has ended does not end it",
+        "sim.test_interleavings:"
+        "test_a_commit_comes_after_somebody_was_told_that_there_is_none",
+        COMMANDS, "    transactions.end_part(lsid, number)\n    prepared = ", "    prepared = ",
+    ),
+    _by_both(
+        "a commit over several shards is begun anew when it is sent again",
+        "sim.test_interleavings:test_a_commit_is_sent_again_after_its_coordinator_has_gone",
+        COMMANDS, "        if transactions.was_committed(lsid, number):\n", "        if False:\n",
+    ),
+    _left_out(
+        "a late commit takes its session back",
+        "store.test_prepared:test_a_session_that_went_on_elsewhere_does_not_lose_it",
+        PREPARED, "            if record is None or record.txn_number <= prepared.number:\n",
+        "            if True:\n",
+    ),
+    _by_both(
+        "a chunk moves while something is prepared in it",
+        "sim.test_interleavings:test_a_chunk_that_moves_takes_no_half_of_a_transaction_along",
+        SECTIONS, "                await prepared.settled(ns)\n",
+    ),
+    _by_seeds("a commit's time may lie before a vote's", TWO_PHASES, "max(votes)", "min(votes)"),
+    _by_seeds(
+        "a decision is told before it is committed", TWO_PHASES,
+        '            self.end_phase(decision={"commit',
+        '            self.document = dict(self.document, '
+        'decision={"commitTimestamp": max(votes)})\n'
+        "            await self.decide()\n"
+        '            self.end_phase(decision={"commit',
+    ),
+    _by_seeds(
+        "the outcome is not kept in the session's record", PREPARED,
+        "            if record is None or record.txn_number <= prepared.number:\n",
+        "            if False:\n",
+    ),
+    _by_seeds(
+        "a snapshot may be older than a move", "psdb_shardsvr.sharding.versions",
+        "            raise MongoError(\n                Code.SNAPSHOT_UNAVAILABLE,",
+        "            MongoError(\n                Code.SNAPSHOT_UNAVAILABLE,",
+    ),
+    _by_seeds(
+        "a new primary forgets whom it has asked to prepare", TWO_PHASES,
+        "    service.take_up((TWO_PHASE_COMMIT,))\n",
+    ),
+)

@@ -1,0 +1,129 @@
+"""Differences of documents: applying one gives exactly the new document back."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from bson.int64 import Int64
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from psdb_base import bson_codec, diff
+from support.strategies import bson_documents, bson_values, names
+
+BIG = "x" * 400
+
+
+def exactly(old: dict[str, Any], new: dict[str, Any], delta: dict[str, Any]) -> None:
+    before = bson_codec.encode(old)
+    # A diff travels as BSON, so it is applied as it comes out of there.
+    delta = bson_codec.decode(bson_codec.encode(delta))
+    assert bson_codec.encode(diff.apply(old, delta)) == bson_codec.encode(new)
+    assert bson_codec.encode(old) == before
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "delta"),
+    [
+        ({"n": 1}, {"n": 1}, {}),
+        ({"n": 1}, {"n": 2}, {"u": {"n": 2}}),
+        ({"n": 1}, {"n": Int64(1)}, {"u": {"n": Int64(1)}}),
+        ({"n": 0.0}, {"n": -0.0}, {"u": {"n": -0.0}}),
+        ({"n": 1}, {}, {"d": ["n"]}),
+        ({"n": 1}, {"n": 1, "m": 2}, {"i": {"m": 2}}),
+        ({"n": 1, "m": 2}, {"m": 2, "n": 1}, {"d": ["n"], "i": {"n": 1}}),
+        (
+            {"n": 1, "m": 2}, {"x": 0, "n": 1, "m": 2},
+            {"d": ["n", "m"], "i": {"x": 0, "n": 1, "m": 2}},
+        ),
+        ({"n": 1, "m": 2}, {"m": 3, "o": 4}, {"d": ["n"], "u": {"m": 3}, "i": {"o": 4}}),
+        ({"s": {"a": 1, "b": 2}}, {"s": {"a": 1, "b": 3}}, {"s": {"s": {"u": {"b": 3}}}}),
+        ({"s": {"a": 1}}, {"s": {"a": 2}}, {"u": {"s": {"a": 2}}}),
+        ({"s": {"a": 1, "b": 2}}, {"s": {"b": 2, "a": 1}}, {"u": {"s": {"b": 2, "a": 1}}}),
+        ({"l": [1, 2, 3]}, {"l": [1, 9, 3]}, {"s": {"l": {"a": True, "l": 3, "u": {"1": 9}}}}),
+        ({"l": [1, 2]}, {"l": [1, 2, 3]}, {"s": {"l": {"a": True, "l": 3, "u": {"2": 3}}}}),
+        ({"l": [1, 2]}, {"l": [1]}, {"s": {"l": {"a": True, "l": 1, "t": True}}}),
+        ({"l": [1, 2]}, {"l": []}, {"s": {"l": {"a": True, "l": 0, "t": True}}}),
+        (
+            {"l": [{"a": 1, "b": 1}, 2]},
+            {"l": [{"a": 1, "b": 2}, 2]},
+            {"s": {"l": {"a": True, "l": 2, "s": {"0": {"u": {"b": 2}}}}}},
+        ),
+        ({"s": {}}, {"s": []}, {"u": {"s": []}}),
+        ({"": 1, "$set": 1, "a.b": 1}, {"": 2, "$set": 1}, {"d": ["a.b"], "u": {"": 2}}),
+        ({"a": {"x": 1, "y": 1}}, {"a": {"x": 1, "a": True}},
+         {"u": {"a": {"x": 1, "a": True}}}),
+    ],
+)  # fmt: skip
+def test_known_diffs(old: dict[str, Any], new: dict[str, Any], delta: Any) -> None:
+    old, new = {"big": BIG, **old}, {"big": BIG, **new}
+    found = diff.diff(old, new)
+    assert bson_codec.encode(found) == bson_codec.encode(delta)
+    exactly(old, new, found)
+
+
+@st.composite
+def changed(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
+    """A document, and another made of it by a few edits at any depth."""
+    old = draw(bson_documents())
+    new = bson_codec.decode(bson_codec.encode(old))
+    for _ in range(draw(st.integers(0, 3))):
+        target: Any = new
+        while True:
+            inner = target.values() if type(target) is dict else target
+            nested = [value for value in inner if type(value) in {dict, list} and value]
+            if not nested or draw(st.booleans()):
+                break
+            target = draw(st.sampled_from(nested))
+        if type(target) is dict:
+            name = draw(names() | st.sampled_from(sorted(target) or [""]))
+            if name in target and draw(st.booleans()):
+                del target[name]
+            else:
+                target[name] = draw(bson_values())
+        elif draw(st.booleans()):
+            target.append(draw(bson_values()))
+        elif draw(st.booleans()):
+            del target[draw(st.integers(0, len(target) - 1)) :]
+        elif target:
+            target[draw(st.integers(0, len(target) - 1))] = draw(bson_values())
+    return old, new
+
+
+@given(changed() | st.tuples(bson_documents(), bson_documents()))
+def test_apply_gives_the_new_document(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
+    old, new = pair
+    exactly(old, new, diff.diff(old, new))
+
+
+@given(changed())
+@settings(max_examples=30)
+def test_a_diff_holds_nothing_of_what_stays(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
+    padding = "x" * 40_000
+    old, new = ({"pad": padding, **doc} for doc in pair)
+    assert padding not in str(diff.diff(old, new))
+
+
+@given(bson_documents())
+def test_nothing_changed_is_an_empty_diff(doc: dict[str, Any]) -> None:
+    same = bson_codec.decode(bson_codec.encode(doc))
+    assert diff.diff(doc, same) == {}
+
+
+@pytest.mark.parametrize("levels", [5, 60, 175])
+def test_deep_documents(levels: int) -> None:
+    def beneath(frames: int, work: Any) -> Any:
+        return work() if frames == 0 else beneath(frames - 1, work)
+
+    def document(leaf: int) -> dict[str, Any]:
+        value: Any = {"n": leaf, "pad": BIG}
+        for level in range(levels):
+            value = [value, 1, 2] if level % 2 else {"k": value, "pad": BIG}
+        return {"": value}
+
+    old, new = document(1), document(2)
+    found = beneath(300, lambda: diff.diff(old, new))
+    shown = {"effects": [{"o": {"$v": 2, "diff": found}}]}  # as it is shown to who reads the log
+    assert bson_codec.decode(bson_codec.encode(shown)) == shown
+    exactly(old, new, found)

@@ -1,0 +1,57 @@
+"""docs/decisions: numbered through, in one form, and every reference leads to the one it means."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+DECISIONS = sorted((ROOT / "docs/decisions").iterdir())
+NUMBERS = {path.name[:4] for path in DECISIONS}
+SEARCHED = (".md", ".py", ".toml", ".yaml", ".sh")
+
+
+def test_numbers_have_no_gaps_and_no_doubles() -> None:
+    found = [path.name[:5] for path in DECISIONS]
+    assert found == [f"{number:04}-" for number in range(1, len(found) + 1)], (
+        "a new decision takes the next number"
+    )
+
+
+@pytest.mark.parametrize("path", DECISIONS, ids=lambda path: path.stem)
+def test_a_decision_tells_context_decision_and_price(path: Path) -> None:
+    text = path.read_text(encoding="utf-8")
+    assert re.match(rf"# {path.name[:4]}: \S", text), "the title begins with the number"
+    heads = re.findall(r"^#+ (.*)$", text, re.MULTILINE)[1:]
+    assert heads == ["Context", "Decision", "Price"]
+    bodies = re.split(r"^#+ .*$", text, flags=re.MULTILINE)[2:]
+    assert all(len(body.split()) > 3 for body in bodies)
+
+
+def references(text: str) -> list[tuple[str, str]]:
+    """Return (number named, number of the file linked to), which may be the same text."""
+    links = re.findall(r"\[(?:decision )?(\d{4})\]\((?:[\w./]*/)?(\d{4})-[\w-]+\.md\)", text)
+    named = re.findall(r"\bdecisions? (\d{4})\b", text)
+    return [*links, *((number, number) for number in named)]
+
+
+def test_references_lead_to_the_decision_they_name() -> None:
+    done = subprocess.run(
+        ["git", "ls-files", "--cached", "--others", "--exclude-standard"],
+        cwd=ROOT, capture_output=True, text=True, check=False,
+    )
+    if done.returncode:
+        pytest.skip("not a git checkout")
+    found, wrong = 0, []
+    for name in done.stdout.splitlines():
+        path = ROOT / name
+        if path.suffix in SEARCHED and path.is_file() and path != Path(__file__).resolve():
+            for named, linked in references(path.read_text(encoding="utf-8")):
+                found += 1
+                if named != linked or named not in NUMBERS:
+                    wrong.append(f"{name}: decision {named}")
+    assert found > 5
+    assert not wrong, "\n".join(wrong)

@@ -1,0 +1,178 @@
+"""House rules as tests: sizes, banned calls, sorted tables."""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+PACKAGES = (
+    "configsvr", "psdb", "psdb_base", "psdb_query", "psdb_raft", "psdb_server", "psdb_store",
+    "psdb_wire", "psdb_world", "router", "shardsvr",
+)
+FILE_LINES_MAX = 800
+FUNCTION_LINES_MAX = 70
+LINE_COLUMNS_MAX = 100
+PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
+
+# What is banned, and the modules that own it.
+REAL_WORLD = {
+    "lib/psdb_world/descriptors.py", "lib/psdb_world/faults.py",
+    "lib/psdb_world/heaps.py", "lib/psdb_world/keepalive.py", "lib/psdb_world/lifeline.py",
+    "lib/psdb_world/liveness.py", "lib/psdb_world/log_writer.py", "lib/psdb_world/real.py",
+    "lib/psdb_world/tls_listener.py", "lib/psdb_world/worker.py",
+}
+PROCESS = {
+    "lib/psdb_server/diagnostics/host_info.py", "lib/psdb_server/diagnostics/process_info.py", "psdb/launch/fork_server.py",
+    "psdb/container/entrypoint.py", "psdb/container/user.py", "psdb/tools/ping.py", "psdb/launch/serve.py",
+    "psdb/launch/supervisor.py",
+}
+TESTS = {  # they hold up servers for the tests of others, in a folder that ends with them
+    "psdb/testing/control.py", "psdb/testserver/command.py", "psdb/testserver/deployment.py",
+    "psdb/testserver/ports.py", "psdb/testserver/run.py", "psdb/testserver/service.py",
+}
+DASHBOARD = {f"psdb/dashboard/{name}.py" for name in ("command", "server_watch", "visits", "watch")}
+"""It is no server of data: threads of its own ask the cluster, in real time."""
+SYNC = {f"psdb/sync/{name}.py" for name in (
+    "command", "comparing", "following", "job", "running", "showing", "transfer",
+)}
+"""A client of two deployments, with threads and a folder of its own."""
+CLIENTS = {"psdb/tools/initiate.py", "psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
+SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a program of its own
+"""Programs that ask running servers from outside: they wait in real time."""
+BANNED_CALLS = {
+    "asyncio.wait": set(),
+    "datetime.now": set(),
+    "datetime.utcnow": set(),
+    "eval": set(),
+    "exec": set(),
+    "open": REAL_WORLD,
+    "print": set(),
+    "random.random": set(),
+    "time.monotonic": REAL_WORLD | CLIENTS,
+    "time.sleep": CLIENTS | SCRIPTS | {  # on threads of their own
+        "lib/psdb_world/descriptors.py", "lib/psdb_world/faults.py", "lib/psdb_world/lifeline.py",
+        "lib/psdb_world/log_writer.py",
+    },
+    "time.time": REAL_WORLD | SYNC,
+    "time.time_ns": REAL_WORLD,
+    "uuid.uuid4": set(),
+}
+BANNED_IMPORTS = {
+    "gc": {"lib/psdb_world/collector.py"},
+    "os": REAL_WORLD | PROCESS | SCRIPTS | SYNC | TESTS | {"psdb/launch/first_user.py", "psdb/cli/options.py"},
+    "pickle": set(),
+    "random": {"lib/psdb_world/ports.py"},
+    "secrets": REAL_WORLD | SYNC,
+    "shutil": REAL_WORLD | TESTS | {"psdb/launch/fork_server.py"},
+    "socket": REAL_WORLD | PROCESS | TESTS,
+    "subprocess": PROCESS | TESTS | {"lib/psdb_world/javascript.py"},
+    "tempfile": TESTS,
+    "threading": (
+        REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/entrypoint.py"}
+    ),
+    "time": REAL_WORLD | CLIENTS | SCRIPTS,
+    "uuid": set(),
+}
+SORTED_TABLES = (
+    ("psdb_query.accumulators.table", "ACCUMULATORS"),
+    ("psdb_query.expressions.table", "OPERATORS"),
+    ("psdb_query.expressions.table", "SYSTEM_VARIABLES"),
+    ("psdb_query.filters.parse", "FIELD"),
+    ("psdb_query.filters.parse", "PATHLESS"),
+    ("psdb_query.stages.table", "STAGES"),
+    ("psdb_query.updates.table", "MODIFIERS"),
+    ("psdb_query.windows.table", "FUNCTIONS"),
+    ("psdb_server.failpoints.registry", "NAMES"),
+    ("psdb_server.arguments.fields", "CHECKS"),
+    ("psdb_server.parameters", "PARAMETERS"),
+    ("psdb_server.auth.privileges", "NEEDS"),
+    ("psdb_router.commands.routes", "ROUTES"),
+    ("psdb_router.commands.table", "ROUTER_COMMANDS"),
+    ("psdb_shardsvr.commands.table", "MEMBER_COMMANDS"),
+)
+
+
+def sources() -> Iterator[tuple[str, str]]:
+    for package in PACKAGES:
+        for path in sorted((ROOT / package).rglob("*.py")):
+            yield path.relative_to(ROOT).as_posix(), path.read_text(encoding="utf-8")
+
+
+def test_files_and_lines_are_short() -> None:
+    wrong = []
+    for name, text in sources():
+        lines = text.splitlines()
+        if len(lines) > FILE_LINES_MAX:
+            wrong.append(f"{name} has {len(lines)} lines")
+        wrong += [
+            f"{name}:{number} has {len(line)} columns"
+            for number, line in enumerate(lines, 1)
+            if len(PRAGMA.sub("", line)) > LINE_COLUMNS_MAX
+        ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_functions_fit_a_screen() -> None:
+    wrong = []
+    for name, text in sources():
+        for node in ast.walk(ast.parse(text)):
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                size = (node.end_lineno or node.lineno) - node.lineno + 1
+                if size > FUNCTION_LINES_MAX:
+                    wrong.append(f"{name}:{node.lineno} {node.name} has {size} lines")
+    assert not wrong, "\n".join(wrong)
+
+
+def dotted(node: ast.expr) -> str:
+    if isinstance(node, ast.Name):
+        return node.id
+    if isinstance(node, ast.Attribute):
+        return f"{dotted(node.value)}.{node.attr}"
+    return ""
+
+
+def test_the_outside_is_reached_through_the_world_only() -> None:
+    wrong = []
+    for name, text in sources():
+        for node in ast.walk(ast.parse(text)):
+            if isinstance(node, ast.Call):
+                called = dotted(node.func)
+                if name not in BANNED_CALLS.get(called, {name}):
+                    wrong.append(f"{name}:{node.lineno} calls {called}")
+            elif isinstance(node, ast.Import):
+                wrong += [
+                    f"{name}:{node.lineno} imports {alias.name}" for alias in node.names
+                    if name not in BANNED_IMPORTS.get(alias.name.split(".")[0], {name})
+                ]
+            elif isinstance(node, ast.ImportFrom):
+                if name not in BANNED_IMPORTS.get((node.module or "").split(".")[0], {name}):
+                    wrong.append(f"{name}:{node.lineno} imports from {node.module}")
+            elif isinstance(node, ast.ExceptHandler) and node.type is None:
+                wrong.append(f"{name}:{node.lineno} has a bare except")
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize(("module", "table"), SORTED_TABLES)
+def test_tables_are_sorted(module: str, table: str) -> None:
+    names = list(getattr(importlib.import_module(module), table))
+    assert names == sorted(names)
+
+
+def test_no_leftovers() -> None:
+    marks = ("TO" + "DO", "FIX" + "ME", "X" * 3)
+    wrong = [
+        f"{name}: {mark}" for name, text in sources() for mark in marks if f" {mark}" in text
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_the_version_is_said_once() -> None:
+    from psdb_base.version import PSDB_VERSION
+
+    assert f'version = "{PSDB_VERSION}"' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")

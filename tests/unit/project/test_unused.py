@@ -1,0 +1,115 @@
+"""Nothing stands in the source that nobody uses, or only tests do."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+SRC = ROOT / "src"
+USERS = ("src/*", "bench", "docs")
+LOOK_UPS = {"_bounded", "_lazy", "_unbounded", "attrgetter", "cast", "getattr", "hasattr"}
+"""What takes names of others as text."""
+TABLES = {"psdb_base.codes"}
+"""Whole lists of MongoDB's."""
+PUBLIC = {"psdb.pytest_plugin", "psdb.testing.deployments"}
+"""What is there for the tests of others."""
+KEPT = {
+    # asyncio and ctypes call these.
+    "_asyncio_future_blocking", "connection_lost", "connection_made", "data_received",
+    "eof_received", "get_loop", "pause_writing", "resume_writing",
+    "_fields_", "argtypes", "restype",
+    # http.server does.
+    "close_connection", "daemon_threads", "do_GET", "do_POST", "log_message", "protocol_version",
+    "version_string",
+    # Lines for developers, which no component writes yet; its verbosity can be set.
+    "debug",
+    # It is there for the room that it takes.
+    "_padding",
+    # ssl reads these.
+    "check_hostname", "verify_flags",
+    # A login will.
+    "needs",
+}
+
+
+class Module:
+    """What a module defines, and what it uses."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path.relative_to(ROOT)
+        self.name = ".".join(self.path.with_suffix("").parts[1:]).removesuffix(".__init__")
+        tree = ast.parse(path.read_text(encoding="utf-8"))
+        self.own: set[str] = set()
+        self.imported: set[tuple[str, str]] = set()
+        self.attributes: set[str] = set()
+        self.members = [
+            one for node in ast.walk(tree) for one in self.look_at(node)
+        ]
+        self.globals = [one for node in tree.body for one in named(node)]
+        self.own |= exported(tree)
+        if path.name == "__init__.py":
+            self.globals += [
+                (node.lineno, alias.asname or alias.name) for node in tree.body
+                if isinstance(node, ast.ImportFrom)
+                for alias in node.names if node.module != "__future__"
+            ]
+
+    def look_at(self, node: ast.AST) -> Iterator[tuple[int, str]]:
+        """Note what is used; give the names of classes' and objects' members."""
+        if isinstance(node, ast.ImportFrom):
+            self.imported |= {(node.module or "", alias.name) for alias in node.names}
+        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load):
+            self.own.add(node.id)
+        elif isinstance(node, ast.Call) and getattr(node.func, "id", None) in LOOK_UPS:
+            self.attributes |= {one.value for one in node.args if isinstance(one, ast.Constant)}
+        elif isinstance(node, ast.ClassDef) and not is_tuple(node):  # whose fields are compared
+            for one in node.body:
+                yield from named(one)
+        elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
+            self.attributes.add(node.attr)
+        elif isinstance(node, ast.Attribute):
+            yield node.lineno, node.attr
+
+
+def exported(tree: ast.Module) -> set[str]:
+    """Return what `__all__` says."""
+    lists = [node.value for node in tree.body if isinstance(node, ast.Assign)
+             and [getattr(one, "id", None) for one in node.targets] == ["__all__"]]
+    return {name for one in lists for name in ast.literal_eval(one)}
+
+
+def is_tuple(node: ast.ClassDef) -> bool:
+    return any(getattr(base, "id", None) == "NamedTuple" for base in node.bases)
+
+
+def named(node: ast.stmt) -> Iterator[tuple[int, str]]:
+    """Give the names that a statement gives to something, with their line."""
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+        yield node.lineno, node.name
+    targets = node.targets if isinstance(node, ast.Assign) else [getattr(node, "target", None)]
+    yield from ((node.lineno, name.id) for name in targets if isinstance(name, ast.Name))
+
+
+def test_every_name_is_used() -> None:
+    modules = [
+        Module(path) for folder in USERS for top in ROOT.glob(folder) for path in top.rglob("*.py")
+    ]
+    imported = {pair for module in modules for pair in module.imported}
+    attributes = {name for module in modules for name in module.attributes}
+    wrong = []
+    for module in modules:
+        if module.path.parts[0] != "src" or module.name in TABLES | PUBLIC:
+            continue
+        known = module.own | attributes | KEPT
+        unused = {one for one in module.members if one[1] not in known}
+        unused |= {
+            one for one in module.globals
+            if one[1] not in known and (module.name, one[1]) not in imported
+        }
+        wrong += [
+            f"{module.path}:{line} {name}" for line, name in sorted(unused)
+            if not name.startswith("__")
+        ]
+    assert not wrong, "\n".join(wrong)

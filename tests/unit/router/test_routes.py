@@ -1,0 +1,64 @@
+"""What a router says of the commands that it sends on, beside what the members say."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from psdb_base.errors import Code, MongoError
+from psdb_router.catalog.fresh import ATTEMPTS_MAX, until_fresh
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.commands.routes import ROUTES
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+
+
+@pytest.mark.parametrize("name", ROUTES)
+def test_generic_arguments_are_those_of_the_member(name: str) -> None:
+    for field in ("read_concern", "write_concern", "api_v1", "retryable", "help"):
+        assert getattr(ROUTES[name], field) == getattr(MEMBER_COMMANDS[name], field), field
+
+
+def stale(ns: str = "db.c") -> MongoError:
+    return MongoError(Code.STALE_CONFIG, "stale", extra={"ns": ns})
+
+
+class Work:
+    """Fails as told, then succeeds."""
+
+    def __init__(self, *errors: MongoError) -> None:
+        self.errors = list(errors)
+        self.runs = 0
+
+    async def __call__(self) -> int:
+        self.runs += 1
+        if self.errors:
+            raise self.errors.pop(0)
+        return self.runs
+
+
+def table() -> RoutingTable:
+    routing: Any = RoutingTable(None, None, None)  # type: ignore[arg-type]
+    routing._known = {"db.c": "old", "db.d": "known"}
+    return routing  # type: ignore[no-any-return]
+
+
+def test_stale_work_is_done_again_after_a_look() -> None:
+    routing = table()
+    assert asyncio.run(until_fresh(routing, "db.c", Work(stale(), stale()))) == 3
+    assert list(routing._known) == ["db.d"]
+
+
+def test_other_errors_are_told_at_once() -> None:
+    work = Work(MongoError(Code.BAD_VALUE, "bad"), stale())
+    with pytest.raises(MongoError, match="bad"):
+        asyncio.run(until_fresh(table(), "db.c", work))
+    assert work.runs == 1
+
+
+def test_a_routing_that_does_not_come_to_rest_ends_in_its_error() -> None:
+    work = Work(*(stale() for _ in range(2 * ATTEMPTS_MAX)))
+    with pytest.raises(MongoError, match="stale"):
+        asyncio.run(until_fresh(table(), "db.c", work))
+    assert work.runs == ATTEMPTS_MAX

@@ -1,0 +1,33 @@
+"""Work on a thread that nobody waits for any more: its command was stopped or ran out of time."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from typing import Any
+
+import pytest
+
+from psdb_base.errors import MongoError
+from psdb_server.dispatch.operations import Operations
+from psdb_world.real import RealClock
+
+
+def test_its_error_is_not_reported_as_lost() -> None:
+    lost: list[Any] = []
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(lambda _loop, context: lost.append(context))
+        work: asyncio.Future[None] = loop.create_future()
+        op = Operations(RealClock()).begin(None, "aggregate", "db")
+        op.kill()
+        with pytest.raises(MongoError):
+            await op.watch(work)
+        work.set_exception(ValueError())
+        del work
+        await asyncio.sleep(0)
+        gc.collect()
+
+    asyncio.run(run())
+    assert lost == []

@@ -1,0 +1,24 @@
+"""Power cuts at random points of random workloads (`store_workload`)."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from support.simdisk import SimDisk
+from support.slices import size
+from support.store_workload import recover, workload
+
+POINTS = int(os.environ.get("PSDB_CRASH_POINTS", size(200, 500)))
+POINTS_PER_RUN = 25
+FIRST = int(os.environ.get("PSDB_CRASH_FIRST", "0"))
+"""Seed of the first run."""
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + POINTS // POINTS_PER_RUN))
+def test_power_cuts(seed: int) -> None:
+    points = workload(seed, SimDisk(seed), POINTS_PER_RUN)
+    assert points
+    for number, point in enumerate(points):
+        recover(point, number)

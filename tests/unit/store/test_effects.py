@@ -1,0 +1,133 @@
+"""What the lines of the log say about a change, in both formats."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from psdb_base.bson_codec import encode
+from psdb_base.diff import apply as apply_diff
+from psdb_base.shard_keys import KeyPattern
+from psdb_store.engine import Engine
+from psdb_store.log.entry import Effect
+from psdb_world.ports import World
+from support.simdisk import SimDisk
+from support.store_kit import open_engine, put, run
+
+BIG = "x" * 500
+SMALL = {"_id": 1, "n": 1, "k": {"a": 5}}
+LARGE = {**SMALL, "text": BIG}
+
+UPDATES: dict[str, tuple[str, dict[str, Any], dict[str, Any], dict[str, Any]]] = {
+    "operators on a small document": (
+        "operators", SMALL, {**SMALL, "n": 2}, {"k": {"_id": 1}, "diff": {"u": {"n": 2}}},
+    ),
+    "operators that change all": (
+        "operators", SMALL, {"_id": 1, "k": {"a": 5}, "n": 1},
+        {"k": {"_id": 1}, "diff": {"d": ["n"], "i": {"n": 1}}},
+    ),
+    "a replacement of a small document": (
+        "replacement", SMALL, {"_id": 1, "n": 2}, {"k": {"_id": 1}, "o": {"_id": 1, "n": 2}},
+    ),
+    "a replacement that changes little": (
+        "replacement", LARGE, {**LARGE, "n": 2}, {"k": {"_id": 1}, "o": {**LARGE, "n": 2}},
+    ),
+    "a pipeline that changes little": (
+        "pipeline", LARGE, {**LARGE, "n": 2}, {"k": {"_id": 1}, "diff": {"u": {"n": 2}}},
+    ),
+    "a pipeline that changes most": (
+        "pipeline", LARGE, {"_id": 1, "m": 2}, {"k": {"_id": 1}, "o": {"_id": 1, "m": 2}},
+    ),
+}
+
+
+async def _update(engine: Engine, kind: str, old: Any, new: Any) -> Effect:
+    """Change a document; return the effect, of which the store must make the same again."""
+    c = await engine.create_collection("d", "c", {})
+    await put(engine, c, old)
+    with engine.unit("update") as unit:
+        unit.update(c, c.records[1], encode(new), kind=kind)
+        index = unit.commit()
+    await engine.committed(index)
+    ((effect,),) = [entry.effects for entry in await engine.log_reader.read(index - 1, 1)]
+    await engine.close(save=False)
+    again = await open_engine(engine.world)
+    assert again.collection("d", "c").records[1].raw == encode(new)  # type: ignore[union-attr]
+    return effect
+
+
+@pytest.mark.parametrize("case", UPDATES)
+def test_an_update_says_what_it_was(case: str) -> None:
+    kind, old, new, said = UPDATES[case]
+
+    async def main(world: World) -> None:
+        effect = await _update(await open_engine(world), kind, old, new)
+        found = {name: effect.body[name] for name in effect.body if name in ("diff", "k", "o")}
+        assert found == said
+        assert effect.by == "update"
+        if effect.diff is not None:
+            assert encode(apply_diff(old, effect.diff)) == encode(new)
+
+    run(main, SimDisk())
+
+
+def test_the_first_format_says_it_as_released_versions_did() -> None:
+    async def main(world: World) -> None:
+        engine = await open_engine(world)
+        engine.writer.entry_format = 1
+        c = await engine.create_collection("d", "capped", {"capped": True, "size": 9999, "max": 1})
+        with engine.unit("insert") as unit:
+            unit.insert(c, encode(SMALL), upsert=True)
+            unit.update(c, c.records[1], encode({**SMALL, "n": 2}), kind="operators")
+            unit.insert(c, encode({"_id": 2}))
+            index = unit.commit()
+        await engine.committed(index)
+        (entry,) = await engine.log_reader.read(index - 1, 1)
+        assert [name for name in entry.body if name != "c"] == [
+            "index", "term", "time", "wall", "commit", "kind", "effects", "previous",
+        ]
+        where = {"ns": "d.capped", "ui": bytes(c.uuid).hex()}
+        assert entry.body["effects"] == [
+            {"op": "i", **where, "rid": 1, "o": SMALL},
+            {"op": "u", **where, "rid": 1, "o": {**SMALL, "n": 2}},
+            {"op": "i", **where, "rid": 2, "o": {"_id": 2}},
+            {"op": "d", **where, "rid": 1, "k": {"_id": 1}},
+        ]
+
+    run(main, SimDisk())
+
+
+@pytest.mark.parametrize(("key", "old", "new"), [
+    ({"n": 1}, {"n": 1, "_id": 1}, {"n": 2, "_id": 1}),
+    ({"k.a": "hashed", "n": 1}, {"k.a": 5, "n": 1, "_id": 1}, {"k.a": 5, "n": 2, "_id": 1}),
+    ({"_id": 1, "n": 1}, {"_id": 1, "n": 1}, {"_id": 1, "n": 2}),
+    ({"missing": 1}, {"_id": 1}, {"_id": 1}),
+])  # fmt: skip
+def test_the_key_holds_the_shard_keys_fields(key: Any, old: Any, new: Any) -> None:
+    """An update's new ones, a deletion's old ones, in the order of MongoDB's document keys."""
+
+    async def main(world: World) -> None:
+        engine = await open_engine(world)
+        engine.writer.shard_key = lambda _: KeyPattern(key)
+        c = await engine.create_collection("d", "c", {})
+        with engine.unit() as unit:
+            unit.insert(c, encode(SMALL))
+            record = unit.update(c, c.records[1], encode({**SMALL, "n": 2}), kind="operators")
+            unit.delete(c, record)
+            index = unit.commit()
+        await engine.committed(index)
+        (entry,) = await engine.log_reader.read(index - 1, 1)
+        keys = [effect.document_key for effect in entry.effects]
+        assert [list(one.items()) for one in keys] == [
+            list(one.items()) for one in (old, new, new)
+        ]
+
+    run(main, SimDisk())
+
+
+def test_fields_that_nothing_writes_yet_are_read() -> None:
+    body = {"op": "u", "before": {"n": {"$numberLong": "1"}}, "o": {}}
+    effect = Effect("u", "d.c", b"", body)
+    assert effect.before == {"n": 1}
+    assert Effect("d", "d.c", b"", {}).before is None

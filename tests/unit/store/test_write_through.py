@@ -1,0 +1,123 @@
+"""A lone writer's entry is synced where it is made, and acknowledged before it is noted."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+
+import pytest
+
+from psdb_base.bson_codec import encode
+from psdb_base.errors import Code, MongoError
+from psdb_base.order import key
+from support.simdisk import SimDisk
+from support.store_kit import by_id, check_lines, open_engine, put, run, state_of
+
+
+class QuickDisk(SimDisk):
+    def is_quick(self, thread):
+        return not self._jobs.get(thread)
+
+
+def write(engine, c, document, writer=1):
+    """Put a document as a lane does; return whether it was acknowledged at once."""
+    times = []
+    engine.journal.hold(writer)
+    try:
+        with engine.unit() as unit:
+            unit.put(c, document)
+            unit.commit_statement(None, engine.world.clock.now_ms(), times.append)
+    finally:
+        engine.journal.release()
+    assert times in ([], [engine.versions.committed_at])
+    return bool(times)
+
+
+async def ready(world, **options):
+    engine = await open_engine(world, pad_after_writes=0, **options)
+    c = await engine.create_collection("db", "c", {})
+    for n in range(3):
+        write(engine, c, {"_id": 0, "n": n})
+        await engine.committed(engine.log_end)
+    return engine, c
+
+
+def test_the_log_goes_on_over_blanks_marks_and_segments():
+    async def scenario(world):
+        engine, c = await ready(world, segment_bytes=150_000, recent_bytes=2000)
+        first = engine.log_end
+        at_once = [write(engine, c, {"_id": n, "text": "x" * 300}) for n in range(1, 700)]
+        assert 670 < sum(at_once) < 699
+        assert engine.commit_index == engine.log_end
+        assert [one.size // 1000 for one in engine.journal.segments[:2]] == [150, 150]
+        for after in range(first, engine.log_end, 97):
+            (entry,) = await engine.log_reader.read(after, 1)
+            assert entry.effects[0].document["_id"] == after + 1 - first
+        await engine.journal.verify_chain()
+        wanted = state_of(engine)
+        await engine.close(save=False)
+        assert state_of(await open_engine(world)) == wanted
+
+    disk = QuickDisk(1)
+    run(scenario, disk)
+    check_lines(disk)
+
+
+def test_views_keep_what_they_saw_and_waiters_go_on():
+    async def scenario(world):
+        engine, c = await ready(world)
+        view = engine.view()
+        waiting = asyncio.ensure_future(engine.committed(engine.log_end + 1))
+        await asyncio.sleep(0)
+        assert write(engine, c, {"_id": 0, "n": "new"})
+        await waiting
+        assert view.by_id(c, key(0)).raw == encode({"_id": 0, "n": 2})
+        view.close()
+        assert c.by_id(key(0)).prev is None
+
+    run(scenario, QuickDisk(1))
+
+
+def test_nothing_overtakes_an_entry_that_is_not_durable():
+    async def scenario(world):
+        engine, c = await ready(world)
+        earlier = asyncio.ensure_future(put(engine, c, {"_id": 1}))
+        await asyncio.sleep(0)
+        assert not write(engine, c, {"_id": 2})
+        await earlier
+
+    run(scenario, QuickDisk(1))
+
+
+def test_writers_wait_for_each_other_while_they_meet():
+    async def scenario(world):
+        engine, c = await ready(world)
+        for turn in range(9):
+            at_once = [write(engine, c, {"_id": n, "turn": turn}, n) for n in (2, 3, 4)]
+            assert turn < 3 or not any(at_once)
+            await engine.committed(engine.log_end)
+        at_once = []
+        for n in range(10, 26):
+            at_once.append(write(engine, c, {"_id": n}, n))
+            await engine.committed(engine.log_end)
+        assert at_once == [False, *[True] * 7] * 2
+
+    run(scenario, QuickDisk(1))
+
+
+@pytest.mark.parametrize("failing", ["write", "fdatasync"])
+def test_a_disk_that_fails_at_it_acknowledges_nothing(failing):
+    def fail(operation, path):
+        if operation == failing:
+            raise OSError(errno.EIO, "Input/output error", path)
+
+    async def scenario(world):
+        engine, c = await ready(world)
+        assert engine.journal.room > 0
+        world.disk.before = fail
+        with pytest.raises(MongoError) as caught:
+            write(engine, c, {"_id": 0, "n": "lost"})
+        assert caught.value.code == engine.writer.refusal.code == Code.LOG_WRITE_FAILED
+        assert by_id(c, 0) == {"_id": 0, "n": 2}
+
+    run(scenario, QuickDisk(1))

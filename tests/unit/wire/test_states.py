@@ -1,0 +1,162 @@
+"""The table of a connection's states, and that a connection keeps to it whatever happens."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+from typing import Any
+
+import bson
+
+from psdb_wire import states
+from psdb_wire.connection import Connection
+from psdb_wire.frames import MORE_TO_COME, build_op_msg
+from psdb_wire.server import Server, ServerConnection
+from psdb_wire.states import CLOSE, CLOSED, CLOSING, IDLE, LOSE, PHASES, Peer
+from support.logs import ListLog
+
+EMPTY = bson.encode({})
+
+
+def test_the_table_is_described() -> None:
+    """The docstring's rows are those of the code, and say the same of them."""
+    row = re.compile(r"^\| `([A-Z]+)` \| ([^|]*) \| ([^|]*) \| ([^|]*) \|$", re.MULTILINE)
+    rows = row.findall(states.__doc__)
+    assert [name for name, *_ in rows] == [*Peer.__members__, *(p.name.upper() for p in PHASES)]
+    for (_name, _what, bytes_that_come, starts), phase in zip(rows[3:], PHASES, strict=True):
+        assert phase.starts == (starts != "nothing")
+        if bytes_that_come != "none come":
+            assert phase.takes == (bytes_that_come != "are dropped")
+
+
+def test_each_phase_can_be_reached_and_left() -> None:
+    reached = {IDLE.name}
+    for _ in PHASES:
+        reached |= {
+            after.name for phase in PHASES if phase.name in reached
+            for after in phase.after.values()
+        }
+    assert reached == {phase.name for phase in PHASES}
+    for phase in PHASES:
+        assert phase.after[LOSE] is CLOSED
+        assert phase.after[CLOSE] is (CLOSED if phase is CLOSED else CLOSING)
+
+
+def test_a_server_stays_one() -> None:
+    connection = Connection(1)
+    for kind in (Peer.CLIENT, Peer.SERVER, Peer.CLIENT):
+        connection.greeted(kind)
+    assert connection.kind is Peer.SERVER
+
+
+class Handler:
+    """Answers as a message's number says: at once, later, by several replies, never, by closing."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self.rng = rng
+        self.gates: list[asyncio.Event] = []
+        self.seen: set[str] = set()
+
+    def __call__(self, connection: ServerConnection, message: Any) -> Any:
+        self.seen.add(connection._phase.name)
+        reply = build_op_msg(0, message.request_id, EMPTY)
+        way = message.request_id % 5
+        if way == 0:
+            return reply
+        if way == 1:
+            connection.close()
+            return self.later(reply)
+        return self.stream(reply) if way == 2 else self.later(reply, streams=way == 3)
+
+    async def wait(self) -> None:
+        gate = asyncio.Event()
+        self.gates.append(gate)
+        await gate.wait()
+
+    async def later(self, reply: bytes, *, streams: bool = False) -> Any:
+        await self.wait()
+        return self.stream(reply) if streams else reply
+
+    async def stream(self, reply: bytes) -> Any:
+        for _ in range(self.rng.randrange(4)):
+            yield reply
+            await self.wait()
+
+    def open(self) -> None:
+        """Let one of those that wait go on."""
+        if self.gates:
+            self.gates.pop(self.rng.randrange(len(self.gates))).set()
+
+
+class Life:
+    """One connection and what happens to it, drawn by a seed."""
+
+    def __init__(self, seed: int, server: Server, handler: Handler, attach: Any) -> None:
+        self.rng = random.Random(seed)
+        self.handler = handler
+        self.connection, self.transport = attach(server, high_water=60)
+        self.seen: set[str] = set()
+        self.left = False
+
+    async def run(self) -> None:
+        """Live, and end as the server does."""
+        for number in range(60):
+            await self.happen(number)
+            self.seen.add(self.connection._phase.name)
+        self.connection.finish()
+        while not self.connection.closed:
+            self.handler.open()
+            if not self.transport.closing:
+                self.transport.take()
+            await asyncio.sleep(0)
+
+    async def happen(self, number: int) -> None:
+        """Let one thing happen that may happen now."""
+        there = not self.transport.closing
+        event = self.rng.choices(
+            ("message", "open", "take", "turn", "leave", "finish", "lose"),
+            (8, 8, 3, 3, 0.5, 0.2, 0.2),
+        )[0]
+        if event == "message" and there and not self.left:
+            flags = self.rng.choice((0, MORE_TO_COME))
+            self.connection.data_received(build_op_msg(number, 0, EMPTY, flags=flags))
+        elif event == "open":
+            self.handler.open()
+        elif event == "take" and there:
+            self.transport.take()
+        elif event == "leave" and there and not self.left:
+            self.left = True
+            if not self.connection.eof_received():
+                self.lose()
+        elif event == "finish" and there:
+            self.connection.finish()
+        elif event == "lose" and there:
+            self.lose()
+        else:
+            await asyncio.sleep(0)
+
+    def lose(self) -> None:
+        """End the connection as the loop does when it notices the other side's end."""
+        self.transport.closing = True
+        self.connection.connection_lost(None)
+
+
+def test_whatever_happens_a_connection_keeps_to_the_table(
+    world: Any, attach: Any, log: ListLog
+) -> None:
+    seen: set[str] = set()
+
+    async def live(seed: int) -> None:
+        handler = Handler(random.Random(seed))
+        server = Server(world, handler)
+        life = Life(seed, server, handler, attach)
+        async with asyncio.timeout(10):
+            await life.run()
+        assert server.current == 0, seed
+        assert not [line for line in log.lines if line[0] == "E"], seed
+        seen.update(life.seen, handler.seen)
+
+    for seed in range(200):
+        asyncio.run(live(seed))
+    assert seen == {phase.name for phase in PHASES}
