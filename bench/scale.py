@@ -151,7 +151,7 @@ def routed_against_direct() -> dict[str, Any]:
 
 
 def by_chunks(counts: tuple[int, ...]) -> dict[str, dict[str, float]]:
-    """Cost by the number of chunks: reads, catalogue changes, what a router learns of them.
+    """Cost by the number of chunks: reads, catalog changes, what a router learns of them.
 
     All collections are in one cluster, and their turns alternate.
     """

@@ -4,8 +4,8 @@
     .venv/bin/python docs/generate.py --check    write nothing; exit 1 when one would change
 
 The page of compatibility comes from the code's own tables and, where no table tells, from what a
-running PSDB answers to `docs/probes.py`. `docs/catalogue.json` holds the names that MongoDB 8.2
-has; a name that is in a table and not in the catalogue, or the other way round, ends this program.
+running PSDB answers to `docs/probes.py`. `docs/catalog.json` holds the names that MongoDB 8.2
+has; a name that is in a table and not in the catalog, or the other way round, ends this program.
 Figures come from `bench/*.json` (`docs/performance.py`).
 """
 
@@ -277,12 +277,12 @@ def commands() -> dict[str, bool]:
 
 def build(answers: Answers) -> list[Section]:
     """Make all sections of the page from tables, answers and what is kept by hand."""
-    catalogue = json.loads((ROOT / "docs/catalogue.json").read_text(encoding="utf-8"))
+    catalog = json.loads((ROOT / "docs/catalog.json").read_text(encoding="utf-8"))
     known = tables()
-    _check_names(catalogue, known)
+    _check_names(catalog, known)
     sections = []
     for key, title in SECTIONS.items():
-        listed, table = catalogue[key], known.get(key)
+        listed, table = catalog[key], known.get(key)
         section = Section(title)
         for group, names in listed["groups"].items():
             section.groups[group] = [
@@ -332,21 +332,21 @@ def _has(
     return name in BY_HAND[section] or name in PARTLY.get(section, ())
 
 
-def _check_names(catalogue: Mapping[str, Any], known: Mapping[str, Mapping[str, bool]]) -> None:
+def _check_names(catalog: Mapping[str, Any], known: Mapping[str, Mapping[str, bool]]) -> None:
     """End the program when a table has a name that nobody has listed, or a note is for none."""
     wrong = []
-    for key, listed in catalogue.items():
+    for key, listed in catalog.items():
         names = [name for names in listed["groups"].values() for name in names]
         allowed = {*names, *listed["beyond"], *UNLISTED.get(key, ())}
         wrong += [
-            f"{key}: {name} is in the code and not in docs/catalogue.json"
+            f"{key}: {name} is in the code and not in docs/catalog.json"
             for name, has in known.get(key, {}).items()
             if name not in allowed and not name.startswith("$_internal")
             and not (has and key in ("accumulators", "window_operators"))
         ]
         noted = [*PARTLY.get(key, ()), *BY_HAND.get(key, ())]
         wrong += [
-            f"{key}: a note on {name}, which docs/catalogue.json does not have"
+            f"{key}: a note on {name}, which docs/catalog.json does not have"
             for name in noted if name not in allowed
         ]
     if wrong:

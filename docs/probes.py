@@ -494,7 +494,7 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "implicit default majority": lambda db: db.written.insert_one({}),
     },
 }
-"""By section and name of the catalogue."""
+"""By section and name of the catalog."""
 
 
 def ask(db: Database[Any]) -> dict[str, dict[str, str | None]]:

@@ -17,7 +17,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_wire.connection import Connection, Handler
 from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 _FLAGS_OFFSET: Final = 16
 _ERROR_FIELDS: Final = frozenset(
@@ -120,7 +120,7 @@ class LocalConnection(Connection):
 
     def __init__(self, connection_id: int) -> None:
         super().__init__(connection_id)
-        self.greeted(Peer.SERVER)
+        self.greeted(PeerKind.SERVER)
 
 
 async def _within(reply: Awaitable[Any], seconds: float) -> Any:

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 from psdb_base.certificates import Certificate
 from psdb_base.values import Document
 from psdb_wire.frames import Message
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 Reply: TypeAlias = bytes | None
 Stream: TypeAlias = AsyncIterator[bytes]
@@ -42,7 +42,7 @@ class Connection:
         own_address: The address that the client has connected to.
         account: What the user who has logged in may do, None where nobody has.
         login: A login under way.
-        precedents, unprecedented: Its commands that others may follow, and how many followed none.
+        templates, unprecedented: Its commands that others may follow, and how many followed none.
         shortcut: Is offered each message as it came. It may answer an OP_MSG without flags: as a
             handler does, or through the function that it is given, and then it returns `SENT`.
         certificate: What the client has shown, once it was checked; None without one.
@@ -58,8 +58,8 @@ class Connection:
     own_address = ""
     account: Any = None
     login: Any = None
-    precedents: tuple[Any, ...] = ()
-    unprecedented = 0
+    templates: tuple[Any, ...] = ()
+    template_misses = 0
     shortcut: Callable[[Connection, bytes, Send], Result | Awaitable[Result]] | None = None
 
     def __init__(self, connection_id: int, peer: tuple[str, int] = ("", 0)) -> None:
@@ -69,9 +69,9 @@ class Connection:
         self.compressors: list[str] = []
         self.state: dict[str, Any] = {}
         self.closed = False
-        self.kind = Peer.UNKNOWN
+        self.kind = PeerKind.UNKNOWN
 
-    def greeted(self, kind: Peer = Peer.CLIENT) -> None:
+    def greeted(self, kind: PeerKind = PeerKind.CLIENT) -> None:
         """Note who is at the other end; who has shown to be a server stays one."""
         self.kind = max(self.kind, kind)
 

@@ -127,7 +127,7 @@ class FrameReader:
 
     def _feed_slowly(self, data: bytes) -> list[bytes]:
         if self.error is not None:
-            raise self.error.anew()
+            raise self.error.copy()
         messages: list[bytes] = []
         position = 0
         if self._chunks:

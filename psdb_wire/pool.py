@@ -30,7 +30,7 @@ _SCARCE_SECONDS: Final = 1.0
 """After the system had no descriptor left, none is asked for again for so long."""
 
 
-class Lane(enum.IntEnum):
+class Priority(enum.IntEnum):
     """How a request goes where connections are scarce; the first lane is served first.
 
     CONTROL: it may be what the others wait for, and gets connections beyond the limit. PATIENT: it
@@ -39,7 +39,7 @@ class Lane(enum.IntEnum):
 
     CONTROL = 0
     ORDINARY = 1
-    PATIENT = 2
+    LONG_POLL = 2
 
 
 class _Scarce(Exception):  # noqa: N818 -- no error: the request waits
@@ -81,8 +81,8 @@ class ConnectionPool:
         self._idle_seconds_max = idle_seconds_max
         self._connect_seconds = connect_seconds
         self._idle: deque[ClientConnection] = deque()
-        self._waiters: dict[Lane, deque[asyncio.Future[ClientConnection | None]]] = {
-            lane: deque() for lane in Lane
+        self._waiters: dict[Priority, deque[asyncio.Future[ClientConnection | None]]] = {
+            lane: deque() for lane in Priority
         }
         self._patient = 0
         self._scarce_until = 0.0
@@ -112,10 +112,10 @@ class ConnectionPool:
         """Open connections until there are `size_min`; raises as `request` does."""
         while not self._closed and self.size < self._size_min:
             self._opening += 1
-            self._release(await self._connect(Lane.ORDINARY))
+            self._release(await self._connect(Priority.ORDINARY))
 
     async def request(
-        self, message: bytes, *, timeout_seconds: float | None = None, lane: Lane = Lane.ORDINARY
+        self, message: bytes, *, timeout_seconds: float | None = None, lane: Priority = Priority.ORDINARY
     ) -> bytes:
         """Send a whole OP_MSG; return the whole reply, b"" where none is expected.
 
@@ -173,17 +173,17 @@ class ConnectionPool:
                     break
                 waiters.popleft().set_result(connection)
 
-    def _grant(self, lane: Lane) -> tuple[bool, ClientConnection | None]:
+    def _grant(self, lane: Priority) -> tuple[bool, ClientConnection | None]:
         """Give a request an idle connection, or leave to open one (None); tell whether it has."""
-        if lane is Lane.PATIENT and self._patient >= max(1, self._size_max // 2):
+        if lane is Priority.LONG_POLL and self._patient >= max(1, self._size_max // 2):
             return False, None
         connection = self._take_idle()
         if connection is None:
-            more = CONTROL_CONNECTIONS if lane is Lane.CONTROL else 0
+            more = CONTROL_CONNECTIONS if lane is Priority.CONTROL else 0
             if self.size >= self._size_max + more or self._is_scarce():
                 return False, None
             self._opening += 1
-        self._patient += lane is Lane.PATIENT
+        self._patient += lane is Priority.LONG_POLL
         return True, connection
 
     def _is_scarce(self) -> bool:
@@ -196,7 +196,7 @@ class ConnectionPool:
                 return connection
         return None
 
-    async def _acquire(self, lane: Lane = Lane.ORDINARY) -> ClientConnection:
+    async def _acquire(self, lane: Priority = Priority.ORDINARY) -> ClientConnection:
         while True:
             connection = await self._turn(lane)
             if connection is not None:
@@ -206,7 +206,7 @@ class ConnectionPool:
             except _Scarce:
                 continue
 
-    async def _turn(self, lane: Lane) -> ClientConnection | None:
+    async def _turn(self, lane: Priority) -> ClientConnection | None:
         """Wait for a connection, or for leave to open one."""
         if self._closed:
             raise self._unreachable("pool closed")
@@ -225,9 +225,9 @@ class ConnectionPool:
         finally:
             del waiter  # it keeps its error, whose traceback refers to this frame
 
-    def _give_back(self, connection: ClientConnection | None, lane: Lane) -> None:
+    def _give_back(self, connection: ClientConnection | None, lane: Priority) -> None:
         """Take back what was given to a request that is no more."""
-        self._patient -= lane is Lane.PATIENT
+        self._patient -= lane is Priority.LONG_POLL
         if connection is None:
             self._opening -= 1
             self._assign()
@@ -259,15 +259,15 @@ class ConnectionPool:
 
     # -- I/O ----------------------------------------------------------------------------------
 
-    async def _request(self, message: bytes, lane: Lane) -> bytes:
+    async def _request(self, message: bytes, lane: Priority) -> bytes:
         connection = await self._acquire(lane)
         try:
             return await connection.request(message)
         finally:
-            self._patient -= lane is Lane.PATIENT
+            self._patient -= lane is Priority.LONG_POLL
             self._release(connection)
 
-    async def _connect(self, lane: Lane) -> ClientConnection:
+    async def _connect(self, lane: Priority) -> ClientConnection:
         """Open a connection; its place is already counted in `_opening`."""
         generation = self._generation
         try:

@@ -43,7 +43,7 @@ from psdb_wire.states import (
     MESSAGE_BYTES,
     START,
     STREAM,
-    Peer,
+    PeerKind,
 )
 from psdb_wire.stepping import Stepper
 from psdb_wire.traffic import Traffic
@@ -102,14 +102,14 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     # -- what handlers use --------------------------------------------------------------------
 
-    def greeted(self, kind: Peer = Peer.CLIENT) -> None:
+    def greeted(self, kind: PeerKind = PeerKind.CLIENT) -> None:
         """Note who is at the other end, which may send larger messages from now on."""
         super().greeted(kind)
         self._reader.limit = self._limit()
 
     def _limit(self) -> int:
         """Return the largest message that may come now."""
-        if self._server.asks_users and self.account is None and self.kind is not Peer.SERVER:
+        if self._server.asks_users and self.account is None and self.kind is not PeerKind.SERVER:
             return PRE_LOGIN_MESSAGE_BYTES_MAX
         return MESSAGE_BYTES[self.kind]
 
@@ -201,7 +201,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._phase = self._phase.after[LOSE]
         self._queue.clear()
         self.closed = True
-        self.precedents = ()  # what they keep refers to this connection
+        self.templates = ()  # what they keep refers to this connection
         if self._stepper is not None:
             self._stepper.cancel()
         self._server.forget(self)

@@ -1,6 +1,6 @@
 """The states of a connection, and what is allowed in each.
 
-Two things are known of it. **Who is at the other end** (`Peer`) decides what it may send, and only
+Two things are known of it. **Who is at the other end** (`PeerKind`) decides what it may send, and only
 ever rises:
 
 | peer | since | largest message | commands between servers |
@@ -38,7 +38,7 @@ from psdb_base.limits import (
 )
 
 
-class Peer(enum.IntEnum):
+class PeerKind(enum.IntEnum):
     """Who is at the other end."""
 
     UNKNOWN = 0
@@ -47,9 +47,9 @@ class Peer(enum.IntEnum):
 
 
 MESSAGE_BYTES: Final = {
-    Peer.UNKNOWN: PRE_HELLO_MESSAGE_BYTES_MAX,
-    Peer.CLIENT: MESSAGE_BYTES_MAX,
-    Peer.SERVER: MESSAGE_INTERNAL_BYTES_MAX,
+    PeerKind.UNKNOWN: PRE_HELLO_MESSAGE_BYTES_MAX,
+    PeerKind.CLIENT: MESSAGE_BYTES_MAX,
+    PeerKind.SERVER: MESSAGE_INTERNAL_BYTES_MAX,
 }
 """The largest message that each may send."""
 

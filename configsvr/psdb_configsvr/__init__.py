@@ -1,1 +1,1 @@
-"""Floor 7: the config server: the sharding catalogue on a replica-set member."""
+"""Floor 7: the config server: the sharding catalog on a replica-set member."""

@@ -1,4 +1,4 @@
-"""The config server: a member whose `config` database is the sharding catalogue."""
+"""The config server: a member whose `config` database is the sharding catalog."""
 
 from __future__ import annotations
 
@@ -64,11 +64,11 @@ COORDINATED: Final = (
     RESHARD,
     shard_collection.SHARD_COLLECTION,
 )
-"""The changes of the catalogue that the config server's primary drives."""
+"""The changes of the catalog that the config server's primary drives."""
 
 
 class ConfigServer(Member):
-    """A member that also keeps the catalogue and runs the changes of it.
+    """A member that also keeps the catalog and runs the changes of it.
 
     Attributes:
         balancer: Moves ranges between shards.
@@ -84,11 +84,11 @@ class ConfigServer(Member):
         self.seals: dict[str, float] = {}
 
     async def on_step_up(self) -> None:
-        """See that the catalogue has its version; go on with what was begun."""
+        """See that the catalog has its version; go on with what was begun."""
         await super().on_step_up()
         await sharding_catalog.ensure_version(self)
         await store.ready(self, "chunks")  # with the indexes it is read by
-        self.sharding.service.take_up(COORDINATED)
+        self.sharding.service.resume(COORDINATED)
 
     async def start(self) -> None:
         """Start the member and its background work, which rests while this is not the primary."""

@@ -60,7 +60,7 @@ class MongoError(Exception):
         error.args = (error.message,)
         return error
 
-    def anew(self) -> Self:
+    def copy(self) -> Self:
         """Return a copy to be raised, for an error that is kept.
 
         The traceback of the one that is kept would refer to the frames of whom it was told last.

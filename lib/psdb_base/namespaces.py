@@ -36,7 +36,7 @@ def is_database_name(name: str) -> bool:
 def check_new_namespace(db: str, name: str) -> None:
     """Raise 73 for names that no new collection and its database may have.
 
-    Whatever enters a name into the catalogue asks this; which of the `system.` collections a
+    Whatever enters a name into the catalog asks this; which of the `system.` collections a
     client may create is a question of its own.
     """
     check_database_name(db)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_raft.messages import Append, AppendResponse, Heartbeat, HeartbeatResponse, TimeoutNow
-from psdb_raft.progress import Flow, Progress
+from psdb_raft.progress import Flow, PeerProgress
 from psdb_raft.state import State
 from psdb_raft.values import Cause, Config, Member, ReadState, Resignation, Role, SendSnapshot
 
@@ -50,7 +50,7 @@ def _watch_members(state: State) -> None:
     """Have a progress for every other member of the configuration in effect, and no more."""
     known = state.progress
     state.progress = {
-        member.id: known.get(member.id) or Progress(next=state.log.last_index + 1)
+        member.id: known.get(member.id) or PeerProgress(next=state.log.last_index + 1)
         for member in state.config.members
         if member.id != state.id
     }
@@ -119,7 +119,7 @@ def want_round(state: State) -> None:
     state.round_wanted = True
 
 
-def _send_entries(state: State, to: str, progress: Progress) -> bool:
+def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
     """Send one AppendEntries if the flow allows it; tell whether more may follow."""
     limits = state.settings
     full = progress.is_full(limits.window_messages, limits.window_bytes)
@@ -182,7 +182,7 @@ def handle_append_response(state: State, message: AppendResponse) -> None:
     _try_transfer(state)
 
 
-def _handle_rejection(state: State, message: AppendResponse, progress: Progress) -> None:
+def _handle_rejection(state: State, message: AppendResponse, progress: PeerProgress) -> None:
     """Go back to where the logs may match; a stale answer says nothing."""
     if progress.flow is Flow.SNAPSHOT:
         return
@@ -215,7 +215,7 @@ def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
         state.send(_append(state, message.sender, previous, previous))
 
 
-def _note_applied(state: State, progress: Progress, applied: int) -> None:
+def _note_applied(state: State, progress: PeerProgress, applied: int) -> None:
     if applied > progress.applied:
         progress.applied = applied
         state.progressed = True

@@ -20,7 +20,7 @@ class Flow(enum.Enum):
 
 
 @dataclass(slots=True)
-class Progress:
+class PeerProgress:
     """A peer as its leader sees it.
 
     Attributes:

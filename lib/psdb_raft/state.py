@@ -10,7 +10,7 @@ from typing import Any
 
 from psdb_raft.log import LogTable
 from psdb_raft.messages import AppendResponse, Message, PreVote, PreVoteResponse, VoteResponse
-from psdb_raft.progress import Progress
+from psdb_raft.progress import PeerProgress
 from psdb_raft.values import (
     Config,
     HardState,
@@ -83,7 +83,7 @@ class State:
         self.pre_votes: dict[str, bool] = {}
         self.votes: dict[str, bool] | None = None
         # leader
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, PeerProgress] = {}
         self.transferee: str | None = None
         self.unwilling: tuple[str, ...] = ()
         self.transfer_ticks = 0
@@ -181,7 +181,7 @@ class State:
             and self.stalled < self.settings.disk_ticks
         )
 
-    def quorum_value(self, own: int, of: Callable[[Progress], int]) -> int:
+    def quorum_value(self, own: int, of: Callable[[PeerProgress], int]) -> int:
         """Return the highest value that a majority of the voters has reached.
 
         Args:

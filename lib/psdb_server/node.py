@@ -38,10 +38,10 @@ from psdb_server.dispatch.command import (
     StreamReply,
 )
 from psdb_server.dispatch.error_labels import ORDERED_CHANGE_CODES, STATE_CHANGE_CODES, labelled
-from psdb_server.dispatch.middleware import Road
+from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.dispatch.parsing import KnownBodies, parse
-from psdb_server.dispatch.templates import Lane, Precedent
+from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.failpoints import fail_command
 from psdb_server.failpoints.registry import FailPoints
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
@@ -138,9 +138,9 @@ class Node:
         self.refusals_logged_again = 0.0
         self._known = KnownBodies()
         self._tasks: list[asyncio.Task[None]] = []
-        self.compose(Road())
+        self.compose(MiddlewareStack())
 
-    def compose(self, road: Road, in_transactions: Road | None = None) -> None:
+    def compose(self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None) -> None:
         """Take this road from now on, and another one for the statements of transactions."""
         self.road = road
         users = self.asks_users
@@ -224,7 +224,7 @@ class Node:
         """What a server of sockets calls with each message; a role may have a shorter way."""
         return partial(templates.handle, self)
 
-    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:  # noqa: ARG002
+    def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:  # noqa: ARG002
         """Return what answers requests that have this precedent, and rely on `routed`."""
         return self._pong if known.name == "ping" else None
 
@@ -233,7 +233,7 @@ class Node:
         """Whether every request has to be seen on the road: it is profiled, or sampled."""
         return False
 
-    def _pong(self, known: Precedent, _connection: Connection) -> bytes | None:
+    def _pong(self, known: RequestTemplate, _connection: Connection) -> bytes | None:
         if self.slow_ms <= 0 or self.logs_all or self.watches_requests:
             return None
         if not (known.lsid is None or known.lsid in self.sessions.last_use):

@@ -1,4 +1,4 @@
-"""Catalogue operations of the leader: exclusive, logged, committed, and only then in effect.
+"""Catalog operations of the leader: exclusive, logged, committed, and only then in effect.
 
 An operation waits for the transactions that have used what it changes, while others may not begin
 to use it. Then it marks the collections it concerns as busy (writers wait), appends its entry and
@@ -42,13 +42,13 @@ if TYPE_CHECKING:
 
 _NO_UUID: Final = bytes(16)
 Change: TypeAlias = Coroutine[Any, Any, None]
-"""A change of the catalogue, asked for and not begun."""
+"""A change of the catalog, asked for and not begun."""
 Waiting: TypeAlias = Callable[[], AbstractContextManager[None]]
 """Entered while something waits that is not at work itself."""
 
 
 class Changes:
-    """The catalogue operations of one engine.
+    """The catalog operations of one engine.
 
     Attributes:
         lock: Held by the one that is under way.
@@ -79,7 +79,7 @@ class Changes:
         wall_ms = engine.world.clock.now_ms()
         placed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
         effects = [  # what cannot be written down is found before anybody waits for it
-            b"%b%b}" % (c.log_catalogue, document_line(encode(change), change))
+            b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
             for c, change in changes
         ]
         latch = Latch()
@@ -93,7 +93,7 @@ class Changes:
 
         def effect() -> None:
             for ns, uuid, change in placed:
-                engine.catalogue.apply(ns, uuid, change, wall_ms)
+                engine.catalog.apply(ns, uuid, change, wall_ms)
             if extra is not None:
                 extra()
             for c in busy:
@@ -101,7 +101,7 @@ class Changes:
             release()
 
         try:
-            index = engine.writer.append_catalogue(effects, wall_ms, effect, release, by)
+            index = engine.writer.append_catalog(effects, wall_ms, effect, release, by)
         except BaseException:
             release()
             raise
@@ -159,7 +159,7 @@ class Changes:
     ) -> None:
         """Drop all collections of a database in one entry, or those of them that are given."""
         async with self._alone(db):
-            there = list(self._engine.catalogue.by_name.get(db, {}).values())
+            there = list(self._engine.catalog.by_name.get(db, {}).values())
             collections = there if known is None else [c for c in there if c in known]
             if not collections:
                 return
@@ -303,7 +303,7 @@ class Changes:
             }
             await self._log([(c, change)], [c])
 
-    async def take_back_index(self, c: Collection, index: Index) -> None:
+    async def rollback_index(self, c: Collection, index: Index) -> None:
         """Give up a claim to an index, which goes with its last one."""
         async with self._alone(c.ns):
             index.claims -= 1

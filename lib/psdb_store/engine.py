@@ -40,7 +40,7 @@ from psdb_store.options import StoreOptions
 from psdb_store.records import record
 from psdb_store.records.collection import Collection
 from psdb_store.records.excerpts import Excerpts
-from psdb_store.records.read_view import View
+from psdb_store.records.read_view import ReadView
 from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.open import OpenTransactions
 from psdb_store.write_unit import WriteUnit
@@ -60,11 +60,11 @@ class Engine:
         world, dbpath, options: As given.
         clock: The hybrid clock that stamps entries.
         member: Who this member is in its group, and what it promised.
-        state, catalogue, sessions, versions: What the log has made.
+        state, catalog, sessions, versions: What the log has made.
         journal: The log's files.
         cold: Records that are not in memory.
         writer, raft_log, log_reader, checkpointer, schedule: See above.
-        catalogue_lock: Held by the change of the catalogue that is under way.
+        catalog_lock: Held by the change of the catalog that is under way.
         transactions: Those that are open.
 
     """
@@ -80,7 +80,7 @@ class Engine:
         self.options = options
         self.member = found.member
         self.state = state = found.state
-        self.catalogue = state.catalogue
+        self.catalog = state.catalog
         self.sessions = state.sessions
         self.versions = versions = state.versions
         self.cold = found.cold
@@ -96,9 +96,9 @@ class Engine:
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
         self._changes = catalog_changes.Changes(self)
-        self.catalogue_lock = self._changes.lock
+        self.catalog_lock = self._changes.lock
         self.transactions = OpenTransactions(self)
-        self.catalogue.on_name_left = self.transactions.name_left
+        self.catalog.on_name_left = self.transactions.name_left
         self._release_lock = release_lock
         self._warming: asyncio.Task[None] | None = None
 
@@ -150,7 +150,7 @@ class Engine:
             await self.committed(self.raft_log.begin_term(self.member.term))
         if options.background:
             self.schedule.begin(self._checkpoint_in_background)
-            warming = warm_up(self.world, self.cold, self.catalogue, options.slice_documents)
+            warming = warm_up(self.world, self.cold, self.catalog, options.slice_documents)
             self._warming = asyncio.get_running_loop().create_task(warming)
 
     @property
@@ -177,19 +177,19 @@ class Engine:
             self.cold.close()
             self._release_lock()
 
-    # -- catalogue -------------------------------------------------------------------------------
+    # -- catalog -------------------------------------------------------------------------------
 
     def databases(self) -> list[str]:
         """Names of the databases that hold a collection or view, sorted."""
-        return sorted(self.catalogue.by_name)
+        return sorted(self.catalog.by_name)
 
     def collections(self, db: str) -> list[Collection]:
         """Return the collections and views of a database, sorted by name."""
-        return [c for _, c in sorted(self.catalogue.by_name.get(db, {}).items())]
+        return [c for _, c in sorted(self.catalog.by_name.get(db, {}).items())]
 
     def collection(self, db: str, name: str) -> Collection | None:
         """Return a collection or view, None when there is none."""
-        of_db = self.catalogue.by_name.get(db)  # on the way of every command, several times
+        of_db = self.catalog.by_name.get(db)  # on the way of every command, several times
         return None if of_db is None else of_db.get(name)
 
     async def create_collection(
@@ -233,9 +233,9 @@ class Engine:
         """Drop an index by name; one that is being built is given up, and its builder told 276."""
         return self._changes.drop_index(c, c.ns, name)
 
-    def take_back_index(self, c: Collection, index: Index) -> Change:
+    def rollback_index(self, c: Collection, index: Index) -> Change:
         """Drop an index for a command that failed, unless others were told that it is there."""
-        return self._changes.take_back_index(c, index)
+        return self._changes.rollback_index(c, index)
 
     def set_index_options(self, c: Collection, name: str, changed: Mapping[str, Any]) -> Change:
         """Change options of an index (`collMod`)."""
@@ -269,7 +269,7 @@ class Engine:
         """
         writer = self.writer
         if writer.refusal is not None:
-            raise writer.refusal.anew()
+            raise writer.refusal.copy()
         assert not writer.unit_open, "another write unit is open: was there an await within it?"
         writer.unit_open = True
         return WriteUnit(writer, self.clock.next(), by, unsharded)
@@ -297,7 +297,7 @@ class Engine:
             if index <= versions.commit_index:
                 return
         if writer.failure is not None:
-            raise writer.failure.anew()
+            raise writer.failure.copy()
         waiter = self.state.waiters.add(index)
         try:
             await waiter
@@ -310,7 +310,7 @@ class Engine:
 
     # -- the past --------------------------------------------------------------------------------
 
-    def view(self, time: Timestamp | None = None) -> View:
+    def view(self, time: Timestamp | None = None) -> ReadView:
         """Open a view; close it after use.
 
         Args:

@@ -24,7 +24,7 @@ from psdb_store.log.journal import Journal
 from psdb_store.log.recovery import Opened, open_journal, recovered_terms, report
 from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
-from psdb_store.records.record_cache import Cold
+from psdb_store.records.record_cache import RecordCache
 from psdb_store.state_machine import StateMachine
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
@@ -52,7 +52,7 @@ class Recovered:
     member: HardState
     state: StateMachine
     journal: Journal
-    cold: Cold
+    cold: RecordCache
     saved: Position
     saved_format: int
     next_file: int
@@ -71,13 +71,13 @@ async def recover(
     saved = position_of(manifest)
     stamp = manifest["time"]["$timestamp"]
     state = StateMachine(clock, options, saved, Timestamp(stamp["t"], stamp["i"]))
-    cold = Cold(world.disk, dbpath, options.cache_bytes)
+    cold = RecordCache(world.disk, dbpath, options.cache_bytes)
     session_file = await _load(world, cold, manifest, state, options)
     state.prepared.load(manifest["prepared"], saved.index, state.last_wall)
     opened = await open_journal(world, f"{dbpath}/journal", options, saved)
     await _replay(opened, state, member, options)
     remove_orphans(world.disk, dbpath, files_of(manifest))
-    report(world, opened, state.catalogue, started)
+    report(world, opened, state.catalog, started)
     known_terms = [(first, term) for first, term in manifest.get("terms", ())]
     return Recovered(
         member, state, opened.journal, cold, saved, entries_of(manifest), manifest["nextFile"],
@@ -86,11 +86,11 @@ async def recover(
 
 
 async def _load(
-    world: World, cold: Cold, manifest: dict[str, Any], state: StateMachine, options: StoreOptions
+    world: World, cold: RecordCache, manifest: dict[str, Any], state: StateMachine, options: StoreOptions
 ) -> SessionFile:
     """Make the collections and sessions that the manifest names, and read their files."""
     await load_collections(
-        world, cold, state.catalogue, manifest["collections"], options, state.last_at
+        world, cold, state.catalog, manifest["collections"], options, state.last_at
     )
     session_file = SessionFile()
     for row in manifest["sessions"]:

@@ -16,26 +16,26 @@ from psdb_store.log.commit_waiters import CommitWaiters
 from psdb_store.log.entry import membership_in
 from psdb_store.log.segments import Position, is_membership
 from psdb_store.options import StoreOptions
-from psdb_store.records.catalog import Catalogue
-from psdb_store.records.mvcc import TailEntry, Versions
+from psdb_store.records.catalog import Catalog
+from psdb_store.records.mvcc import MvccStore, TailEntry
 from psdb_store.records.sessions import SessionTable
 from psdb_store.transactions.prepared import PreparedTransactions
 from psdb_world.hybrid_clock import HybridClock, number_of, time_of
 
 
 class StateMachine:
-    """Records, catalogue and sessions as the log has made them, and how far.
+    """Records, catalog and sessions as the log has made them, and how far.
 
     Attributes:
         sessions: Retryable-write records by session id.
-        catalogue: All collections.
+        catalog: All collections.
         versions: Undo and views; knows the commit index.
         prepared: Transactions that wait for a decision.
         applier: Applies entries that were made elsewhere or before a start, and keeps the rest.
         waiters: Who waits for a commit.
         memberships: Log index and document of the replica set's configurations in the log, oldest
             first; the first is the one in effect at the commit index.
-        catalogue_index: Index of the last catalogue entry that is applied.
+        catalog_index: Index of the last catalog entry that is applied.
         last_at: Cluster time of the last entry applied, as a number.
         last_wall: Its wall time in milliseconds.
         undone: How many entries were undone since the start.
@@ -48,13 +48,13 @@ class StateMachine:
         """Begin with what the data files hold: the log up to a position, whose time is given."""
         self._clock = clock
         self.sessions = SessionTable()
-        self.catalogue = Catalogue(self.sessions)
-        self.versions = Versions(self.sessions, options.history_ms, options.history_bytes)
-        self.prepared = PreparedTransactions(self.catalogue, self.sessions)
-        self.applier = Applier(self.catalogue, self.sessions, self.prepared, position)
+        self.catalog = Catalog(self.sessions)
+        self.versions = MvccStore(self.sessions, options.history_ms, options.history_bytes)
+        self.prepared = PreparedTransactions(self.catalog, self.sessions)
+        self.applier = Applier(self.catalog, self.sessions, self.prepared, position)
         self.waiters = CommitWaiters()
         self.memberships: list[tuple[int, Document]] = []
-        self.catalogue_index = 0
+        self.catalog_index = 0
         self.last_at = 0
         self.last_wall = time.time * 1000
         self.undone = 0
@@ -95,8 +95,8 @@ class StateMachine:
     def _applied(self, entry: TailEntry) -> None:
         """Keep what undoes an entry until it is committed."""
         self.versions.push(entry)
-        if entry.changes_catalogue:
-            self.catalogue_index = entry.index
+        if entry.changes_catalog:
+            self.catalog_index = entry.index
         self.last_wall = entry.wall
 
     def _note_time(self, time: Timestamp) -> None:
@@ -116,9 +116,9 @@ class StateMachine:
     def undo_to(self, index: int) -> None:
         """Undo in memory what is applied above `index`; the entries wait to be applied again."""
         undone = self.versions.undo_to(index)
-        self.applier.take_back(undone)
+        self.applier.rollback(undone)
         self.undone += len(undone)
-        self.catalogue_index = min(self.catalogue_index, index)
+        self.catalog_index = min(self.catalog_index, index)
 
     def drop_above(self, index: int) -> Position:
         """Undo and forget what is above `index`; return the position that is left."""

@@ -8,9 +8,9 @@ from bson.int64 import Int64
 
 from psdb_base.values import Document
 from psdb_store.log.journal import Journal
-from psdb_store.records.catalog import Catalogue
-from psdb_store.records.mvcc import Versions
-from psdb_store.records.record_cache import Cold
+from psdb_store.records.catalog import Catalog
+from psdb_store.records.mvcc import MvccStore
+from psdb_store.records.record_cache import RecordCache
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -19,9 +19,9 @@ RECORD_OVERHEAD_BYTES: Final = 250
 """What CPython takes for each record beside its bytes and its `_id` entry, measured."""
 
 
-def sizes(catalogue: Catalogue, cold: Cold) -> Document:
+def sizes(catalog: Catalog, cold: RecordCache) -> Document:
     """Say how much there is, on disk and in memory."""
-    collections = catalogue.all()
+    collections = catalog.all()
     documents = sum(c.count for c in collections)
     data_bytes = sum(c.data_size_bytes for c in collections)
     index_bytes = sum(c.index_size_bytes for c in collections)
@@ -46,7 +46,7 @@ def sizes(catalogue: Catalogue, cold: Cold) -> Document:
     }
 
 
-def log(journal: Journal, versions: Versions, commit_index: int, term: int) -> Document:
+def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> Document:
     """Say how far the log is."""
     return {
         "first": Int64(journal.first_index),
@@ -62,7 +62,7 @@ def log(journal: Journal, versions: Versions, commit_index: int, term: int) -> D
 def of_engine(engine: Engine) -> Document:
     """Return all figures of a store."""
     return {
-        **sizes(engine.catalogue, engine.cold),
+        **sizes(engine.catalog, engine.cold),
         "log": log(engine.journal, engine.versions, engine.commit_index, engine.writer.term),
         "checkpoint": {
             "index": Int64(engine.checkpointer.position.index),

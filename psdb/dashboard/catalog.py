@@ -1,4 +1,4 @@
-"""The catalogue of a sharded cluster: shards, routers, and which chunk is where."""
+"""The catalog of a sharded cluster: shards, routers, and which chunk is where."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _ROUTER_SECONDS: Final = 60
 _NAMES: Final = json_util.RELAXED_JSON_OPTIONS
 
 
-class Catalogue:
+class Catalog:
     """What the config servers say.
 
     Attributes:
@@ -51,7 +51,7 @@ class Catalogue:
         return [*self.shards, {"name": "config", "role": "config", "addresses": self.config}]
 
     def read(self, config: Database[Document]) -> None:
-        """Look at the catalogue; chunks only where something has moved."""
+        """Look at the catalog; chunks only where something has moved."""
         self.shards = [
             {
                 "name": row["_id"], "role": "shard", "draining": bool(row.get("draining")),

@@ -11,7 +11,7 @@ from typing import Any, Final
 from pymongo import MongoClient, ReadPreference
 from pymongo.errors import PyMongoError
 
-from psdb.dashboard.catalog import Catalogue
+from psdb.dashboard.catalog import Catalog
 from psdb.dashboard.server_watch import APP_NAME, KINDS, LOOK_SECONDS, OwnReads, ServerWatch
 from psdb_base.values import Document
 
@@ -44,7 +44,7 @@ class Watch:
         self.client = self._connect()
         self._own = OwnReads()
         self._servers = {seed: ServerWatch(seed, login, self._own) for seed in seeds}
-        self._catalogue = Catalogue()
+        self._catalog = Catalog()
         self._behind: dict[str, float | None] = {}
         self._points: deque[Document] = deque(maxlen=KEPT)
         self._state: Document = {}
@@ -52,7 +52,7 @@ class Watch:
         self._ticked = threading.Condition()
         self._looked_at = 0.0
         self._stopping = threading.Event()
-        threading.Thread(target=self._read_catalogue, name="catalogue", daemon=True).start()
+        threading.Thread(target=self._read_catalog, name="catalogue", daemon=True).start()
         threading.Thread(target=self._run, name="ticks", daemon=True).start()
 
     def _connect(self, **more: Any) -> MongoClient[Document]:
@@ -116,12 +116,12 @@ class Watch:
 
     def _follow_members(self) -> None:
         """Watch the servers that there are now, each under one of its names."""
-        wanted = dict.fromkeys(self._catalogue.addresses())
+        wanted = dict.fromkeys(self._catalog.addresses())
         known = {one.name for one in self._servers.values() if one.answered}
         for seed in self._seeds:
             server = self._servers[seed]
             wanted.update(dict.fromkeys(server.hello.get("hosts", ())))
-        for router in self._catalogue.routers:
+        for router in self._catalog.routers:
             if router not in known:
                 wanted[router] = None
         me = {self._servers[seed].hello.get("me", seed) for seed in self._seeds}
@@ -129,7 +129,7 @@ class Watch:
             if address not in self._servers and address not in me:
                 self._servers = {**self._servers, address: self._watch(address)}
         for address in [one for one in self._servers if one not in self._seeds]:
-            if address not in wanted and address not in self._catalogue.routers:
+            if address not in wanted and address not in self._catalog.routers:
                 self._servers[address].stop()
                 self._servers = {k: v for k, v in self._servers.items() if k != address}
 
@@ -169,11 +169,11 @@ class Watch:
             "sets": self._sets(),
             "routers": [
                 self._row(one) for one in servers if one.hello.get("msg") == "isdbgrid"
-                or one.address in self._catalogue.routers
+                or one.address in self._catalog.routers
             ],
-            "chunks": self._catalogue.chunks,
-            "shards": [row["name"] for row in self._catalogue.shards],
-            "catalogueError": self._catalogue.error,
+            "chunks": self._catalog.chunks,
+            "shards": [row["name"] for row in self._catalog.shards],
+            "catalogError": self._catalog.error,
             "slow": slow[-100:][::-1],
             "operations": sorted(
                 (row for one in servers for row in one.operations or ()),
@@ -194,7 +194,7 @@ class Watch:
     def _sets(self) -> list[Document]:
         """Return the replica sets and single servers with the rows of their members."""
         sets = []
-        for found in self._catalogue.sets():
+        for found in self._catalog.sets():
             rows = [self._member(address) for address in found["addresses"]]
             sets.append({**found, "members": self._with_lag(rows)})
         if sets:
@@ -227,7 +227,7 @@ class Watch:
     def _member(self, address: str) -> Document:
         server = self._servers.get(address)
         if server is None:
-            inside = address.startswith(Catalogue.IN_PROCESS)
+            inside = address.startswith(Catalog.IN_PROCESS)
             if inside:
                 return {"address": "in the router's process", "role": "PRIMARY", "inside": True}
             return {"address": address, "role": "CONNECTING"}
@@ -237,9 +237,9 @@ class Watch:
             row["written"] = written.timestamp()
         return row
 
-    # -- the catalogue --------------------------------------------------------------------------
+    # -- the catalog --------------------------------------------------------------------------
 
-    def _read_catalogue(self) -> None:
+    def _read_catalog(self) -> None:
         """Read where the chunks are, where there is a router."""
         client = self._connect(event_listeners=[self._own])
         config = client.get_database(
@@ -249,10 +249,10 @@ class Watch:
             if not any(one.hello.get("msg") == "isdbgrid" for one in self._servers.values()):
                 continue
             try:
-                self._catalogue.read(config)
-                self._catalogue.error = ""
+                self._catalog.read(config)
+                self._catalog.error = ""
             except PyMongoError as error:
-                self._catalogue.error = str(error).split(", full error:", 1)[0]
+                self._catalog.error = str(error).split(", full error:", 1)[0]
         client.close()
 
 

@@ -29,7 +29,7 @@ class NotFormedError(Exception):
     """A step did not come to its end in time."""
 
 
-class Formation:
+class ClusterBootstrap:
     """Brings a layout's processes together.
 
     Args:

@@ -21,7 +21,7 @@ from psdb.cli import recovery_bar
 from psdb.cli.options import STORAGE_FLAGS, ByCores
 from psdb.cli.tls_options import arguments_of
 from psdb.dashboard import child as dashboard
-from psdb.launch.cluster_setup import AS_CLIENT, Formation, NotFormedError
+from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap, NotFormedError
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process, Shape
@@ -164,13 +164,13 @@ class _Supervisor:
         listening.cancel()
         return self._code
 
-    def _formation(self) -> Formation:
+    def _formation(self) -> ClusterBootstrap:
         """Return what brings the processes together; where they have a key, as one of them."""
         key_file = self._options.keyFile
         keys = read_keys(key_file) if key_file else ()
         tls = None if self._options.tls is None else Tls(self._options.tls)
         world = replace(real_world(tls=tls), cluster_keys=keys)
-        return Formation(
+        return ClusterBootstrap(
             world.network, self._layout, READY_SECONDS_MAX, lambda: self._start("router"),
             greeting=as_server(world) if keys else AS_CLIENT, user=self._options.first_user,
         )

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 from msgspec import Struct, field
 
 from psdb.cli.options import parse
-from psdb.launch.cluster_setup import Formation, NotFormedError
+from psdb.launch.cluster_setup import ClusterBootstrap, NotFormedError
 from psdb.launch.fork_server import Child, ForkServer
 from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
 from psdb.launch.supervisor import command_line
@@ -124,7 +124,7 @@ class Deployment:
         self._options.keyFile = str(self.layout.key_file)
         await self._spawn(one for one in self.layout.processes if one.role != "router")
         routers: list[asyncio.Task[None]] = []
-        formation = Formation(
+        formation = ClusterBootstrap(
             self._network, self.layout, START_SECONDS_MAX,
             lambda: routers.append(asyncio.ensure_future(
                 self._spawn(self.layout.of_role("router")))),

@@ -299,6 +299,6 @@ async def _restore_member(source: Path, target: Path) -> int:
     engine = await Engine.open(
         world, _absolute(target), options=StoreOptions(background=False)
     )
-    documents = sum(c.count for c in engine.catalogue.all())
+    documents = sum(c.count for c in engine.catalog.all())
     await engine.close()
     return documents

@@ -87,21 +87,21 @@ def collect(address: str) -> Document:
 
 
 def _ask_router(client: MongoClient[Document], status: Document) -> None:
-    catalogue = _catalogue(client)
-    for row in catalogue["shards"].find().sort("_id"):
+    catalog = _catalog(client)
+    for row in catalog["shards"].find().sort("_id"):
         status["sets"].append(_set_of(row["host"], "shard", row["_id"], row.get("draining")))
     config = _config_servers(client)
     if config is not None:
         status["sets"].append(_set_of(config, "config servers", "config", None))
     status["routers"] = [
         {"address": row["_id"], "up": int(row.get("up", 0))}
-        for row in catalogue["mongos"].find().sort("_id")
+        for row in catalog["mongos"].find().sort("_id")
     ]
-    status["chunks"] = _chunks(catalogue)
+    status["chunks"] = _chunks(catalog)
 
 
-def _catalogue(client: MongoClient[Document]) -> Database[Document]:
-    """Return the catalogue, which any config server shows: their majority may be gone."""
+def _catalog(client: MongoClient[Document]) -> Database[Document]:
+    """Return the catalog, which any config server shows: their majority may be gone."""
     from pymongo import ReadPreference
 
     return client.get_database("config", read_preference=ReadPreference.SECONDARY_PREFERRED)
@@ -146,13 +146,13 @@ def _single(address: str) -> str:
     return "PRIMARY"
 
 
-def _chunks(catalogue: Database[Document]) -> Document:
+def _chunks(catalog: Database[Document]) -> Document:
     """Count the chunks of each sharded collection on each shard."""
     names = {
         row["uuid"]: row["_id"]
-        for row in catalogue["collections"].find({"uuid": {"$exists": True}})
+        for row in catalog["collections"].find({"uuid": {"$exists": True}})
     }
-    rows = catalogue["chunks"].aggregate([
+    rows = catalog["chunks"].aggregate([
         {"$group": {"_id": {"uuid": "$uuid", "shard": "$shard"}, "n": {"$sum": 1}}},
     ])
     counts: Document = {name: {} for name in sorted(names.values())}

@@ -36,9 +36,9 @@ from psdb_router.transactions import fast_path
 from psdb_router.transactions.middleware import as_part, is_statement
 from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_server.dispatch.command import Command, Request
-from psdb_server.dispatch.middleware import Layer, Road, Run
+from psdb_server.dispatch.middleware import Middleware, MiddlewareStack, Run
 from psdb_server.dispatch.replies import read_cluster_time, read_cursor
-from psdb_server.dispatch.templates import Lane, Precedent
+from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.frames import BODY_AT, Message
@@ -96,8 +96,8 @@ class Router(Node):
         self.releases: list[asyncio.Task[None]] = []
         """Under way for connections that are gone; see `Pins`."""
         self.compose(
-            Road(layers=(Layer("time limit", in_time, runs_here),)),
-            Road(layers=(Layer("transaction", as_part, is_statement),)),
+            MiddlewareStack(layers=(Middleware("time limit", in_time, runs_here),)),
+            MiddlewareStack(layers=(Middleware("transaction", as_part, is_statement),)),
         )
 
     async def answer(
@@ -116,7 +116,7 @@ class Router(Node):
             Pins.of(self, connection).note(answer)
         return answer
 
-    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:
+    def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
         """Return the lane to the shard that a precedent's requests are for."""
         if known.name == "ping":
             return super().lane(known, routed)
@@ -138,7 +138,7 @@ class Router(Node):
         """Whether queries are sampled."""
         return bool(self.sampler.analyzers)
 
-    def compose(self, road: Road, in_transactions: Road | None = None) -> None:
+    def compose(self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None) -> None:
         """Take this road from now on, and see which commands need none of it."""
         super().compose(road, in_transactions)
         self._direct = direct_routes(self.table, self.ways)

@@ -26,14 +26,14 @@ from psdb_server.arguments.write_concerns import parse_write_concern
 from psdb_server.auth.ownership import roles_of
 from psdb_server.dispatch.command import CommandTable, Reply, Request
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.templates import Lane, Precedent
+from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.settings import Settings, default_concern
 from psdb_shardsvr.change_streams.feed import Feed
 from psdb_shardsvr.fast_path import commands as express
-from psdb_shardsvr.fast_path.base import Era
+from psdb_shardsvr.fast_path.base import MetadataEpoch
 from psdb_shardsvr.maintenance import status, ttl
 from psdb_shardsvr.maintenance.awake import Awake
 from psdb_shardsvr.maintenance.backups import Backups
@@ -87,7 +87,7 @@ class Member(Node):
         transactions: Those of the sessions that it serves.
         history: Keeps old versions while somebody reads them.
         accounts: Users and roles that it keeps.
-        locks: Of collections and databases that a change of the catalogue works on.
+        locks: Of collections and databases that a change of the catalog works on.
         ttl_reset: Set when the pause of the TTL monitor is another one.
 
     """
@@ -128,13 +128,13 @@ class Member(Node):
         self.change_feed: Feed | None = None
         self.steps = MemberSteps(self)
         self.transactions = Transactions(self)
-        self.era = Era()
+        self.era = MetadataEpoch()
         self.history = History(self)
-        self.compose(self.steps.road(), self.steps.road_in_transactions())
+        self.compose(self.steps.road(), self.steps.transaction_middleware())
 
     def check_database(self, name: str) -> None:
         """Take the name of a database that is there: earlier versions made some without a name."""
-        if name not in self.engine.catalogue.by_name:
+        if name not in self.engine.catalog.by_name:
             super().check_database(name)
 
     @property
@@ -142,9 +142,9 @@ class Member(Node):
         """Messages between members, which want no answer, do not go the way of commands."""
         return super().handler if self.replica_set is None else self.replica_set.transport.handle
 
-    def lane(self, known: Precedent, routed: Routed | None) -> Lane | None:
+    def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
         """Return what answers requests that have this precedent; see `psdb_shardsvr.fast_path`."""
-        return super().lane(known, routed) or express.open_lane(self, known, routed)
+        return super().lane(known, routed) or express.open_fast_path(self, known, routed)
 
     @property
     def watches_requests(self) -> bool:
@@ -179,7 +179,7 @@ class Member(Node):
     async def on_step_up(self) -> None:
         """Write what a primary sees to before it serves: on a standalone at the start."""
         await compatibility.ensure(self)
-        recovery.take_up(self)
+        recovery.resume(self)
 
     def on_step_down(self) -> None:
         """End what only a primary does."""
@@ -241,7 +241,7 @@ class Member(Node):
         await super().reap()
         self.engine.versions.collect(self.world.clock.now_ms())
         self.history.tidy()
-        for collection in self.engine.catalogue.all():
+        for collection in self.engine.catalog.all():
             if collection.excerpts is not None:
                 await collection.excerpts.tidy(collection.count)
         self.backups.expire(self.world.clock.monotonic())
@@ -250,7 +250,7 @@ class Member(Node):
             return
         idle = self.engine.sessions.idle_since(horizon_ms)
         if idle:
-            await self.catalogue(self.engine.forget_sessions(idle))
+            await self.catalog(self.engine.forget_sessions(idle))
 
     def end_transaction(self, lsid: SessionId) -> None:
         """End a session's open transaction."""
@@ -345,10 +345,10 @@ class Member(Node):
 
             profiler.record(self, op, micros, raw, error)
 
-    async def catalogue(
+    async def catalog(
         self, change: Coroutine[Any, Any, T], op: Operation | None = None, *, works: bool = False
     ) -> T:
-        """Carry a catalogue change through, also when the client that asked for it goes away.
+        """Carry a catalog change through, also when the client that asked for it goes away.
 
         Args:
             change: The change. Its time is spent on waiting for commits.

@@ -46,7 +46,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.numeric import clamp_to_long
 from psdb_server.arguments.generic import WITH_RAW_DATA
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.dispatch.middleware import Admission, Layer, Road, Run
+from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack, Run
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, default_concern
 from psdb_shardsvr.transactions.middleware import StatementSteps, require_primary
@@ -54,7 +54,7 @@ from psdb_shardsvr.transactions.snapshot_reads import at_one_moment
 from psdb_shardsvr.transactions.waiting import decided, take_turn
 from psdb_shardsvr.write_concern import answer, on_one_member, with_failure
 from psdb_shardsvr.writes import replicated
-from psdb_shardsvr.writes.session_checkout import SessionTurns
+from psdb_shardsvr.writes.session_checkout import SessionCheckout
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
@@ -103,12 +103,12 @@ class MemberSteps:
 
     def __init__(self, member: Member) -> None:
         self._member = member
-        self.turns = SessionTurns()
+        self.turns = SessionCheckout()
 
-    def road(self) -> Road:
+    def road(self) -> MiddlewareStack:
         """Put them in their order."""
         primary = () if self._member.replica_set is None else (Admission("primary", self._primary),)
-        return Road(
+        return MiddlewareStack(
             (
                 *primary,
                 Admission("history", self._history, _takes_fsync_lock),
@@ -120,19 +120,19 @@ class MemberSteps:
                 Admission("write block", self._write_block, _writes),
             ),
             (
-                Layer("read concern", self._at_level, _reads_at_levels),
-                Layer("settle", self._settled, _writes),
-                Layer("fsync lock", self._under_fsync_lock, _takes_fsync_lock),
-                Layer("turn", self._in_turn, _takes_turn),
+                Middleware("read concern", self._at_level, _reads_at_levels),
+                Middleware("settle", self._settled, _writes),
+                Middleware("fsync lock", self._under_fsync_lock, _takes_fsync_lock),
+                Middleware("turn", self._in_turn, _takes_turn),
             ),
         )
 
-    def road_in_transactions(self) -> Road:
+    def transaction_middleware(self) -> MiddlewareStack:
         """Put those of a transaction's statements in their order; see `transactions.road`."""
         is_member = self._member.replica_set is not None
         primary = (Admission("primary", require_primary),) if is_member else ()
         steps = StatementSteps(self._member, self.turns)
-        return Road(
+        return MiddlewareStack(
             (
                 Admission("members", steps.check_member),
                 *primary,
@@ -142,10 +142,10 @@ class MemberSteps:
                 Admission("write block", self._write_block, _writes),
             ),
             (
-                Layer("settle", self._settled, _commits),
-                Layer("fsync lock", self._under_fsync_lock, _takes_lock_in_transactions),
-                Layer("turn", steps.in_turn, _changes_itself),
-                Layer("transaction", steps.as_part, _is_statement),
+                Middleware("settle", self._settled, _commits),
+                Middleware("fsync lock", self._under_fsync_lock, _takes_lock_in_transactions),
+                Middleware("turn", steps.in_turn, _changes_itself),
+                Middleware("transaction", steps.as_part, _is_statement),
             ),
         )
 

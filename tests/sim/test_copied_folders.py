@@ -19,7 +19,7 @@ async def _insert(replicas: SimReplicas, number: int) -> None:
 
 
 def _count(node: SimNode) -> int:
-    (found,) = [one for one in node.member.engine.catalogue.all() if one.ns == "db.c"]
+    (found,) = [one for one in node.member.engine.catalog.all() if one.ns == "db.c"]
     return len(found.records)
 
 

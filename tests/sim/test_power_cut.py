@@ -21,7 +21,7 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_shardsvr.middleware import MemberSteps
-from psdb_shardsvr.writes.session_checkout import SessionTurns
+from psdb_shardsvr.writes.session_checkout import SessionCheckout
 from psdb_store.records.sessions import SessionTable
 from sim.cluster import CannotStart, SimNode
 from sim.loop import NonDeterminism
@@ -120,8 +120,8 @@ def no_turns() -> Iterator[None]:
         turns._waiting[lsid] = deque()
 
     with (
-        mock.patch.object(SessionTurns, "take", take),
-        mock.patch.object(SessionTurns, "release", return_value=None),
+        mock.patch.object(SessionCheckout, "take", take),
+        mock.patch.object(SessionCheckout, "release", return_value=None),
     ):
         yield
 

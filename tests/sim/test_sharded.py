@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from psdb_shardsvr.sharding import outcomes
-from psdb_shardsvr.sharding.donor import Donation
-from psdb_shardsvr.sharding.ownership import Guard
+from psdb_shardsvr.sharding.donor import MigrationSource
+from psdb_shardsvr.sharding.ownership import ShardFilter
 from psdb_shardsvr.sharding.range_deletion import Readers
-from psdb_shardsvr.sharding.versions import Versions
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from sim.ambushed_commits import AmbushedCommits
 from sim.linearizable import Undecided
 from sim.loop import SimulationError
@@ -63,11 +63,11 @@ async def _nothing(*_args: Any, **_more: Any) -> None:
 
 
 def without_versions(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Versions, "mismatch", lambda *_: None)
+    patch.setattr(ShardVersionCheck, "mismatch", lambda *_: None)
 
 
 def without_guard(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Guard, "lets_all_through", True)
+    patch.setattr(ShardFilter, "lets_all_through", True)
 
 
 def without_waiting_for_readers(patch: pytest.MonkeyPatch) -> None:
@@ -75,7 +75,7 @@ def without_waiting_for_readers(patch: pytest.MonkeyPatch) -> None:
 
 
 def without_catching_up(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Donation, "_send_changes", _nothing)
+    patch.setattr(MigrationSource, "_send_changes", _nothing)
 
 
 def with_a_fence_that_says_aborted(patch: pytest.MonkeyPatch) -> None:
@@ -86,7 +86,7 @@ def with_a_fence_that_says_aborted(patch: pytest.MonkeyPatch) -> None:
 
 
 def without_recovery(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("psdb_shardsvr.sharding.recovery.take_up", lambda member: member.sharding.reset())
+    patch.setattr("psdb_shardsvr.sharding.recovery.resume", lambda member: member.sharding.reset())
 
 
 PLANTS = [

@@ -112,7 +112,7 @@ def run(script: Callable[[Scripted], Coroutine[Any, Any, None]], **options: Any)
 
 
 @pytest.mark.slow
-def test_the_catalogue_follows_the_members_of_the_sets() -> None:
+def test_the_catalog_follows_the_members_of_the_sets() -> None:
     """All that a set began with may be gone: who starts later finds it all the same."""
 
     async def replace(trial: Scripted, name: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-TESTS: Final = Path(__file__).resolve().parent
+TESTS: Final = Path(__file__).resolve().parents[1] / "unit"
 LEAST_FIELDS: Final = 3
 """A row says at least what goes in, what is asked and what comes out."""
 

@@ -313,7 +313,7 @@ async def broken(world: World, work: Workload, options: dict[str, Any]) -> World
     assert index > work.acknowledged
     if index - 1 in work.states:
         assert state_of(work.engine) == work.states[index - 1]
-    else:  # a catalogue change whose answer never came
+    else:  # a catalog change whose answer never came
         assert index - 1 == noted + 1
         check_consistent(work.engine)
         work.states[index - 1] = state_of(work.engine)
@@ -379,7 +379,7 @@ def recover(point: Point, seed: int) -> None:
         assert index >= point.acknowledged, f"acknowledged writes are lost at {point.operation}"
         if index in states:
             assert state_of(engine) == states[index], f"half a write at {point.operation}"
-        else:  # a catalogue change that was answered by the disk's failure
+        else:  # a catalog change that was answered by the disk's failure
             assert index == max(states) + 1, f"unknown entries at {point.operation}"
         check_consistent(engine)
         # Life goes on, and survives another restart.

@@ -1,4 +1,4 @@
-"""`checkMetadataConsistency`: what is inconsistent in the catalogue."""
+"""`checkMetadataConsistency`: what is inconsistent in the catalog."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def _inconsistency(
 
 
 async def check_metadata(request: Request) -> Reply:
-    """Return what is inconsistent in the catalogue: nothing, or rows that say what."""
+    """Return what is inconsistent in the catalog: nothing, or rows that say what."""
     member, rows = member_of(request), []
     for row in store.documents(member, "collections"):
         found = chunks.Map(member, row)
@@ -64,6 +64,6 @@ async def check_metadata(request: Request) -> Reply:
 COMMANDS = (
     Command(
         "_configsvrCheckMetadata", check_metadata, admin_only=True,
-        help="Internal: what is inconsistent in the catalogue.",
+        help="Internal: what is inconsistent in the catalog.",
     ),
 )

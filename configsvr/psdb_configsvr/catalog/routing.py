@@ -1,4 +1,4 @@
-"""What routers and shards ask the catalogue: routes, ownership, outcomes of migrations."""
+"""What routers and shards ask the catalog: routes, ownership, outcomes of migrations."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ async def commit_migration(request: Request) -> Reply:
 
 
 def outcome_row(member: Member, identifier: Binary, outcome: str, ns: str = "") -> Document:
-    """Make the row that decides a migration's (or a catalogue change's) outcome for ever."""
+    """Make the row that decides a migration's (or a catalog change's) outcome for ever."""
     return {"_id": identifier, "outcome": outcome, "ns": ns, "at": member.clock.tick()}
 
 

@@ -1,4 +1,4 @@
-"""The sharding catalogue: `config.*` as ordinary collections of the config server's member.
+"""The sharding catalog: `config.*` as ordinary collections of the config server's member.
 
 The router asks by internal commands (`_configsvr…`); what they change goes through the log as
 every write does. MongoDB's document shapes, so that `sh.status()` reads them.

@@ -1,4 +1,4 @@
-"""Documents of the catalogue: reading and writing `config.*` of the config server's member."""
+"""Documents of the catalog: reading and writing `config.*` of the config server's member."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from psdb_store.records.collection import Collection
 Changes = list[tuple[str, Document]]
 """Documents to be put, with their collections' names."""
 COORDINATORS: Final = "ddlCoordinators"
-"""The documents of changes of the catalogue under way."""
+"""The documents of changes of the catalog under way."""
 
 
 _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
@@ -37,10 +37,10 @@ async def ready(member: Member, *names: str) -> None:
 
 
 async def _make_index(member: Member, name: str, key: Document) -> None:
-    """Make an index of the catalogue: all of them are unique."""
+    """Make an index of the catalog: all of them are unique."""
     collection = await collection_for_write(member, "config", name)
     spec: Document = {"v": 2, "key": key, "name": _index_name(key), "unique": True}
-    await member.catalogue(member.engine.create_index(collection, spec))
+    await member.catalog(member.engine.create_index(collection, spec))
 
 
 def _index_name(key: Document) -> str:
@@ -97,13 +97,13 @@ async def settled(member: Member) -> None:
 
 
 async def remove(member: Member, name: str, identifier: Any) -> None:
-    """Delete a catalogue document by its `_id`."""
+    """Delete a catalog document by its `_id`."""
     await ready(member, name)
     write(member, [], [(name, identifier)])
 
 
 def documents(member: Member, name: str) -> list[Document]:
-    """Return all documents of a catalogue collection, in `_id` order. Not to be changed."""
+    """Return all documents of a catalog collection, in `_id` order. Not to be changed."""
     return sorted(unordered(member, name), key=lambda document: order.key(document["_id"]))
 
 
@@ -113,7 +113,7 @@ def shards(member: Member) -> list[Document]:
 
 
 def unordered(member: Member, name: str) -> list[Document]:
-    """Return all documents of a catalogue collection. Not to be changed."""
+    """Return all documents of a catalog collection. Not to be changed."""
     collection: Collection | None = member.engine.collection("config", name)
     if collection is None:
         return []
@@ -121,7 +121,7 @@ def unordered(member: Member, name: str) -> list[Document]:
 
 
 def find(member: Member, name: str, identifier: Any) -> Document | None:
-    """Return a catalogue document by its `_id`. Not to be changed."""
+    """Return a catalog document by its `_id`. Not to be changed."""
     collection = member.engine.collection("config", name)
     if collection is None:
         return None

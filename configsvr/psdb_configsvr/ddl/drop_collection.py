@@ -1,6 +1,6 @@
 """Dropping a sharded collection on all shards.
 
-It leaves the catalogue in the entry that begins the change. Until all shards have dropped their
+It leaves the catalog in the entry that begins the change. Until all shards have dropped their
 parts, the name cannot be used again.
 """
 
@@ -22,7 +22,7 @@ async def drop_collection(request: Request) -> Reply:
 
 
 async def _forget(change: Coordinator) -> bool:
-    """Take a collection out of the catalogue; False when no shard has a part of it to drop.
+    """Take a collection out of the catalog; False when no shard has a part of it to drop.
 
     The zones of either kind of collection go with it.
     """

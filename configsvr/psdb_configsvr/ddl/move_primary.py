@@ -87,7 +87,7 @@ async def _introduce(member: Member, db: str, shard: str) -> None:
                 await command_on(member, shard, {"_shardsvrRefresh": 1, "namespaces": [ns]})
 
 
-async def _take_back(change: Coordinator) -> None:
+async def _rollback(change: Coordinator) -> None:
     """Open the section; have the copies dropped."""
     await unblock(change)
     identifier = change.document.get("attempt")
@@ -123,7 +123,7 @@ async def _release(change: Coordinator) -> None:
 
 MOVE_PRIMARY = Kind(
     "movePrimary", "MovePrimaryCoordinator", store.COORDINATORS,
-    (Phase("clone", _clone, undo=_take_back, attempts=4), Phase("release", _release)),
+    (Phase("clone", _clone, undo=_rollback, attempts=4), Phase("release", _release)),
     begin=_is_elsewhere, locks=lambda document: (document["_id"],),
 )
 

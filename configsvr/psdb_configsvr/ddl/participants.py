@@ -1,4 +1,4 @@
-"""The shards that take part in a change of the catalogue: their sections closed, told of the end.
+"""The shards that take part in a change of the catalog: their sections closed, told of the end.
 
 A change closes the critical sections of what it changes, commits in one entry of the config
 server's log, and opens them. Each attempt has an id, under which a shard can fence it.

@@ -105,7 +105,7 @@ class ForeignMove(Coordinator):
             await self.member.linearize()  # the engine cannot tell a deposed primary's command
             await self._side(end).write({"dropDatabase": 1})
 
-    async def take_back(self) -> None:
+    async def rollback(self) -> None:
         """Let writes go on; drop the copy."""
         await participants.unblock(self)
         await self._drop("to")
@@ -129,7 +129,7 @@ class ForeignMove(Coordinator):
 FOREIGN_MOVE = Kind(
     "movePrimaryForeign", "MovePrimaryCoordinator", store.COORDINATORS,
     (
-        Phase("clone", ForeignMove.clone, undo=ForeignMove.take_back, attempts=10),
+        Phase("clone", ForeignMove.clone, undo=ForeignMove.rollback, attempts=10),
         Phase("release", ForeignMove.release),
     ),
     begin=ForeignMove.is_possible, locks=lambda document: (document["_id"],), make=ForeignMove,

@@ -2,7 +2,7 @@
 
 - `cloning`: the successor is made on its shards and follows the collection until little is left.
   Then the collection's section closes on all shards, the rest is brought, and one entry gives the
-  catalogue the new row, chunks and zones. An attempt that fails is fenced, and its successor
+  catalog the new row, chunks and zones. An attempt that fails is fenced, and its successor
   dropped. After a failover of the config servers or of a recipient another one begins.
 - `committing`: every shard puts the successor in the collection's place, and opens its section.
 
@@ -166,7 +166,7 @@ class Resharding(Coordinator):
             },
         )
 
-    async def take_back(self) -> None:
+    async def rollback(self) -> None:
         """Fence the last attempt, open the sections, have its successor dropped."""
         attempt = self.document.get("attempt")
         if attempt is not None:
@@ -216,7 +216,7 @@ def _shape(source: Source) -> list[Any]:
 RESHARD = Kind(
     "reshardCollection", "ReshardingCoordinator", store.COORDINATORS,
     (
-        Phase("cloning", Resharding.clone, undo=Resharding.take_back, attempts=_ATTEMPTS),
+        Phase("cloning", Resharding.clone, undo=Resharding.rollback, attempts=_ATTEMPTS),
         Phase("committing", Resharding.release),
     ),
     begin=Resharding.is_needed, make=Resharding,

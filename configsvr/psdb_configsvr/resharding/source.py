@@ -1,4 +1,4 @@
-"""A collection as it lies on the shards, whether the catalogue has a row of it or not."""
+"""A collection as it lies on the shards, whether the catalog has a row of it or not."""
 
 from __future__ import annotations
 

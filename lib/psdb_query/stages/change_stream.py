@@ -49,7 +49,7 @@ class ChangeStream(Struct, frozen=True):
         database, collection: What it is about; None: all databases, all collections.
         full_document: `default`, `updateLookup`, `whenAvailable` or `required`.
         before_change: `off`, `whenAvailable` or `required`.
-        expanded: Events of the catalogue are shown too, and more fields.
+        expanded: Events of the catalog are shown too, and more fields.
         after: The token that it goes on after, None for one that begins at a time.
         start: The time that it begins at, as a number; None: now.
 

@@ -181,7 +181,7 @@ class DocumentBuffer:
         self._size_bytes += size_bytes
         if self._size_bytes > self._run.memory_bytes:
             if not self._run.allow_disk_use:
-                raise self._refuse.anew()
+                raise self._refuse.copy()
             await self._runs.write((b"", doc) for doc in self._held)
             self._held, self._size_bytes = [], 0
 

@@ -23,7 +23,7 @@ from psdb_server.auth.resources import CLUSTER, Privileges, allows
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.dispatch.command import Command, Request
 from psdb_wire.frames import build_op_msg
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_server.node import Node
@@ -49,7 +49,7 @@ def restricts(command: Command, *, users: bool) -> bool:
 def authorize(request: Request) -> Awaitable[None] | None:
     """Raise 13 when this client may not run this command here."""
     command, connection = request.command, request.connection
-    from_server = connection.kind is Peer.SERVER or request.message.internal
+    from_server = connection.kind is PeerKind.SERVER or request.message.internal
     if command.needs is INTERNAL and not from_server:
         raise refusal(request)
     if command.admin_only and request.db != "admin":
@@ -210,7 +210,7 @@ def refusal(request: Request) -> MongoError:
 def may_see(request: Request, db: str) -> bool:
     """Tell whether a database is one where the user may do something."""
     connection = request.connection
-    if not request.node.asks_users or connection.kind is Peer.SERVER or request.message.internal:
+    if not request.node.asks_users or connection.kind is PeerKind.SERVER or request.message.internal:
         return True
     account = connection.account
     if account is None:

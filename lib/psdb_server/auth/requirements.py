@@ -188,7 +188,7 @@ def _current_op(_asked: Asked, spec: Any) -> Iterator[Required]:
         yield CLUSTER, "inprog"
 
 
-def _cluster_catalogue(asked: Asked, _spec: Any) -> Iterator[Required]:
+def _cluster_catalog(asked: Asked, _spec: Any) -> Iterator[Required]:
     if asked.db == "admin":
         yield CLUSTER, "listClusterCatalog"
     else:
@@ -217,7 +217,7 @@ _FIRST_STAGES: Final[dict[str, Callable[[Asked, Any], Iterator[Required]]]] = {
     "$currentOp": _current_op,
     "$documents": lambda _asked, _spec: iter(()),
     "$indexStats": _on_collection("indexStats"),
-    "$listClusterCatalog": _cluster_catalogue,
+    "$listClusterCatalog": _cluster_catalog,
     "$listLocalSessions": _sessions,
     "$listSampledQueries": _on_cluster("listSampledQueries"),
     "$listSessions": _sessions,

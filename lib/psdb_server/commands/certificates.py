@@ -12,7 +12,7 @@ from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
 from psdb_server.auth.entry import log_in, refused
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 from psdb_world.tls import TlsError
 
 MECHANISM: Final = "MONGODB-X509"
@@ -61,7 +61,7 @@ def _is_member(request: Request, certificate: Certificate) -> bool:
         return False
     if not tls.takes_membership:
         raise scram.failed()
-    request.connection.greeted(Peer.SERVER)
+    request.connection.greeted(PeerKind.SERVER)
     return True
 
 

@@ -11,7 +11,7 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 _LOGGED_SECONDS: Final = 60.0
 
@@ -23,10 +23,10 @@ def claimed(request: Request) -> Document:
         by_certificate = world.tls is not None and world.tls.takes_membership
         # Where users are asked for, whoever claims it would be above all of them.
         if not request.node.asks_users and not by_certificate:
-            connection.greeted(Peer.SERVER)
+            connection.greeted(PeerKind.SERVER)
         return {}
     if world.takes_keyless and not request.args.get("clusterKey"):
-        connection.greeted(Peer.SERVER)
+        connection.greeted(PeerKind.SERVER)
         return {}
     nonce = request.args.get("clusterNonce", b"")
     if len(nonce) != NONCE_BYTES:
@@ -47,7 +47,7 @@ async def login(request: Request) -> Reply:
         reason = "only one of the two servers has a key" if one_key else "the servers' keys differ"
         _log(request, reason)
         raise MongoError(Code.AUTHENTICATION_FAILED, f"Authentication failed: {reason}")
-    connection.greeted(Peer.SERVER)
+    connection.greeted(PeerKind.SERVER)
     return {"proof": Binary(own)}
 
 

@@ -52,7 +52,7 @@ class Admission(Struct, frozen=True):
     """One question of the step `admit`.
 
     Attributes:
-        name: As `Road.describe` tells it.
+        name: As `MiddlewareStack.describe` tells it.
         ask: The question.
         of: Tells which commands it is for.
 
@@ -63,11 +63,11 @@ class Admission(Struct, frozen=True):
     of: Callable[[Command], bool] = every
 
 
-class Layer(Struct, frozen=True):
+class Middleware(Struct, frozen=True):
     """What surrounds the handler: a part of `run`, or of `settle`.
 
     Attributes:
-        name: As `Road.describe` tells it.
+        name: As `MiddlewareStack.describe` tells it.
         around: Makes of what is inside what is called instead.
         of: Tells which commands it is for.
 
@@ -78,14 +78,14 @@ class Layer(Struct, frozen=True):
     of: Callable[[Command], bool] = every
 
 
-class Way(NamedTuple):
+class HandlerChain(NamedTuple):
     """The steps of one command between `session` and `reply`."""
 
     questions: tuple[Ask, ...]
     run: Run
 
 
-class Road:
+class MiddlewareStack:
     """The steps of one role.
 
     Args:
@@ -95,12 +95,12 @@ class Road:
     """
 
     def __init__(
-        self, admissions: tuple[Admission, ...] = (), layers: tuple[Layer, ...] = ()
+        self, admissions: tuple[Admission, ...] = (), layers: tuple[Middleware, ...] = ()
     ) -> None:
         self._admissions = admissions
         self._layers = layers
 
-    def ways(self, table: CommandTable, *, users: bool = False) -> dict[str, Way]:
+    def ways(self, table: CommandTable, *, users: bool = False) -> dict[str, HandlerChain]:
         """Choose the steps of each command that has a handler.
 
         Args:
@@ -112,7 +112,7 @@ class Road:
             name: self._way(row, users) for name, row in table.items() if row.run is not None
         }
 
-    def _way(self, command: Command, users: bool) -> Way:
+    def _way(self, command: Command, users: bool) -> HandlerChain:
         assert command.run is not None
         run: Run = command.run
         for layer in reversed(self._layers):
@@ -121,7 +121,7 @@ class Road:
         questions = [one.ask for one in self._admissions if one.of(command)]
         if restricts(command, users=users):
             questions.insert(0, authorize)
-        return Way(tuple(questions), run)
+        return HandlerChain(tuple(questions), run)
 
     def describe(self, command: Command) -> list[str]:
         """Name the steps of a command between `session` and `reply`."""

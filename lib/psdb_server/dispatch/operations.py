@@ -162,7 +162,7 @@ class Operation:
     def check(self) -> None:
         """Raise when the operation was killed, ran out of time, or lost its client."""
         if self._killed is not None:
-            raise self._killed.anew()
+            raise self._killed.copy()
         if self.deadline is not None and self._clock.monotonic() >= self.deadline:
             raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
         if self.connection is not None and self.connection.closed:

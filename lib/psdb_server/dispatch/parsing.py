@@ -12,7 +12,7 @@ from psdb_server.auth.accounts import Account
 from psdb_server.auth.authorization import check_login
 from psdb_server.auth.ownership import ROLES, take_over
 from psdb_server.dispatch.command import ALIASES, Command, Request, in_own_spelling
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_server.node import Node
@@ -91,7 +91,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
     if command is None or command.run is None or command.test_only:
         command = node.find_command(name)
     if node.asks_users and connection.account is None and not (
-        connection.kind is Peer.SERVER or message.internal
+        connection.kind is PeerKind.SERVER or message.internal
     ):
         check_login(node, connection, command)
     if name in ALIASES:
@@ -102,7 +102,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
             raise MongoError(40571, "OP_MSG requests require a $db argument")
         raise MongoError(Code.INVALID_NAMESPACE, "Invalid type for $db")
     node.check_database(db)
-    if connection.kind is Peer.UNKNOWN and (
+    if connection.kind is PeerKind.UNKNOWN and (
         command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
     ):
         connection.greeted()
@@ -118,7 +118,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
         parsed = _checked(command, name, db, body, message.generic, sequences)
     time = parsed[5].cluster_time
     if time > node.clock.number and (
-        connection.kind is Peer.SERVER or message.internal
+        connection.kind is PeerKind.SERVER or message.internal
         or node.proofs.holds(body["$clusterTime"])
     ):
         node.clock.observe_number(time)
@@ -188,7 +188,7 @@ def _check_sender(
     connection: Connection, message: Message, command: Command, field: str
 ) -> None:
     """Refuse a field that a client has not to send, as one that nobody knows."""
-    if connection.kind is not Peer.SERVER and not message.internal:
+    if connection.kind is not PeerKind.SERVER and not message.internal:
         raise MongoError(40415, f"BSON field '{command.name}.{field}' is an unknown field.")
 
 

@@ -25,7 +25,7 @@ from psdb_server.arguments.generic import Generic
 from psdb_server.dispatch.replies import OK_ELEMENT, close_body
 from psdb_wire.connection import Connection, Result, Send
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
@@ -70,10 +70,10 @@ LEARN_EVERY: Final = 7
 
 Answer: TypeAlias = bytes | Awaitable[bytes | None] | None
 """None: the request has to take the road, and nothing of it was done."""
-Lane: TypeAlias = Callable[["Precedent", Connection], Answer]
+FastPath: TypeAlias = Callable[["RequestTemplate", Connection], Answer]
 
 
-class Precedent:
+class RequestTemplate:
     """A command that has succeeded, and the values of the latest one like it.
 
     A connection has one request at a time, so those stay while it is answered.
@@ -126,8 +126,8 @@ class Precedent:
         self.raw = self.elements = self.statement = b""
         self.request_id = 0
         self.after: int | None = None
-        self._is_of_server = connection.kind is Peer.SERVER
-        self.lane: Lane | None = None
+        self._is_of_server = connection.kind is PeerKind.SERVER
+        self.lane: FastPath | None = None
 
     def _cut_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
         """Make the format of what follows the varying fields: constants and holes in turn."""
@@ -223,8 +223,8 @@ def follow(connection: Connection, raw: bytes, send: Send) -> Answer:
     if len(raw) > _MESSAGE_BYTES_MAX:
         return None
     account = connection.account
-    known: Precedent
-    for known in connection.precedents:
+    known: RequestTemplate
+    for known in connection.templates:
         if raw.startswith(known.head, _FIELDS_AT) and known.account is account and known.takes(raw):
             node = known.node
             if not node.fail_points.active and (
@@ -235,7 +235,7 @@ def follow(connection: Connection, raw: bytes, send: Send) -> Answer:
                 if lane is not None and (reply := lane(known, connection)) is not None:
                     node.operations.counters.express += 1
                     return reply
-            connection.unprecedented -= 1  # it needs no other
+            connection.template_misses -= 1  # it needs no other
             break
     return None
 
@@ -248,10 +248,10 @@ def handle(node: Node, connection: Connection, message: Message) -> Result | Awa
         held: list[bytes] = []  # it has yet to be compressed
         if (reply := follow(connection, message.raw, held.append)) is not None:
             return held.pop() if held else reply
-    connection.unprecedented += 1
-    if connection.unprecedented < LEARN_EVERY:
+    connection.template_misses += 1
+    if connection.template_misses < LEARN_EVERY:
         return node.handle(connection, message)
-    connection.unprecedented = 0
+    connection.template_misses = 0
     return _learn(node, connection, message)
 
 
@@ -263,17 +263,17 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
         name not in _FIELDS or type(reply) is not bytes or message.generic is None
         or not body.keys() <= _GENERIC.union((name,), *_FIELDS[name])
         or body.get("writeConcern", {}) not in _CONCERNS or body.get("batchSize", 1) != 1
-        or (node.asks_users and connection.account is None and connection.kind is not Peer.SERVER)
+        or (node.asks_users and connection.account is None and connection.kind is not PeerKind.SERVER)
         or any(len(documents) != 1 for _, documents in message.sequences)
         or not message.generic.read_concern.keys() <= {"afterClusterTime"}
         or not _has_succeeded(reply[BODY_AT:])
     ):
         return reply
     try:
-        known = Precedent(node, connection, message, body)
+        known = RequestTemplate(node, connection, message, body)
     except ValueError:
         return reply
-    connection.precedents = (known, *connection.precedents[: _KEPT - 1])
+    connection.templates = (known, *connection.templates[: _KEPT - 1])
     connection.shortcut = follow
     return reply
 

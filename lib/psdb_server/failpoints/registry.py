@@ -16,7 +16,7 @@ from bson.int64 import Int64
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.fields import is_number
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_wire.connection import Connection
@@ -194,7 +194,7 @@ def concerns(
         greeting: How a client describes itself in the very command, a hello.
 
     """
-    if connection.kind is Peer.SERVER and not data.get("failInternalCommands"):
+    if connection.kind is PeerKind.SERVER and not data.get("failInternalCommands"):
         return False
     if "threadName" in data and data["threadName"] != connection.context:
         return False

@@ -292,7 +292,7 @@ class Cursors:
             raise MongoError(Code.CURSOR_IN_USE, f"cursor id {cursor_id} is already in use")
         if cursor.failure is not None:
             del self.open[cursor_id]
-            raise cursor.failure.anew()
+            raise cursor.failure.copy()
         cursor.user = op
         return cursor
 

@@ -1,7 +1,7 @@
 """Checkpoints: append what changed to the data files, then switch the manifest.
 
 1. Freeze, in one turn of the loop: the log's end, what is unsaved in each collection and of the
-   sessions, catalogue. From here on writes go into fresh sets of what is unsaved.
+   sessions, catalog. From here on writes go into fresh sets of what is unsaved.
 2. Append each collection's changes to its file, and the sessions' to theirs, `fdatasync`; new files
    and folders are made durable in their folder.
 3. Rewrite files with too much garbage, or whose collection was renamed, into new ones.
@@ -133,8 +133,8 @@ class Checkpointer:
         """
         async with self._lock:
             self._check_not_abandoned()
-            await self._catalogue_committed()
-            rewrites = any(c.rewrite for c in self._engine.catalogue.all())
+            await self._catalog_committed()
+            rewrites = any(c.rewrite for c in self._engine.catalog.all())
             if self._engine.state.applier.applied == self.position and not rewrites:
                 return
             cut = self._freeze()
@@ -165,11 +165,11 @@ class Checkpointer:
         if self._abandoned:
             raise _abandoned()
 
-    async def _catalogue_committed(self) -> None:
-        """Wait until no catalogue entry is appended but not in effect."""
+    async def _catalog_committed(self) -> None:
+        """Wait until no catalog entry is appended but not in effect."""
         state = self._engine.state
-        while state.catalogue_index > state.versions.commit_index:
-            await self._engine.committed(state.catalogue_index)
+        while state.catalog_index > state.versions.commit_index:
+            await self._engine.committed(state.catalog_index)
 
     async def verify(self, c: Collection) -> None:
         """Read a collection's file and compare it with what was written; 301 on damage."""
@@ -181,15 +181,15 @@ class Checkpointer:
     def _freeze(self) -> _Cut:
         engine = self._engine
         frozen: list[_Frozen] = []
-        for c in engine.catalogue.all():
+        for c in engine.catalog.all():
             unsaved, c.dirty = c.dirty, {}
             saved_rid, c.saved_rid = c.saved_rid, c.next_rid - 1
             folder = f"data/{folder_name(c.db)}/{folder_name(c.name)}"
             fields = collection_fields(c, document_fragment)
             uuid = bytes(c.uuid)
             frozen.append(_Frozen(c, c.ns, uuid, folder, unsaved, saved_rid, fields))
-        discarded = engine.catalogue.discarded
-        engine.catalogue.discarded = []
+        discarded = engine.catalog.discarded
+        engine.catalog.discarded = []
         engine.schedule.log_bytes = 0
         state = engine.state
         position = state.applier.applied
@@ -259,7 +259,7 @@ class Checkpointer:
         await writer.finish()
         if frozen.c.data is None and frozen.c.dropped:
             data.home.drop()
-            self._engine.catalogue.discarded.append(data)
+            self._engine.catalog.discarded.append(data)
         frozen.c.data = data
 
     def take_number(self) -> int:
@@ -373,4 +373,4 @@ def _give_back(cut: _Cut, engine: Engine) -> None:
             if rid not in c.dirty:
                 c.dirty[rid] = c.records.get(rid)
     engine.sessions.give_back(cut.changed_sessions)
-    engine.catalogue.discarded = cut.discarded + engine.catalogue.discarded
+    engine.catalog.discarded = cut.discarded + engine.catalog.discarded

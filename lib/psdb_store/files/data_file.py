@@ -27,7 +27,7 @@ from psdb_store.log.lines import PREFIX_BYTES, is_sound, seal
 from psdb_world.ports import Disk, DiskFile
 
 if TYPE_CHECKING:
-    from psdb_store.records.record_cache import Home
+    from psdb_store.records.record_cache import CachedFile
 
 FORMAT: Final = 1
 NAME: Final = re.compile(r"\d{8}\.jsonl")
@@ -56,7 +56,7 @@ class DataFile:
     """
 
     path: str
-    home: Home
+    home: CachedFile
     size: int = 0
     lines: int = 0
     digest: Any = field(default_factory=new_digest)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_store.files.data_file import NAME, THREAD, DataFile
 from psdb_store.files.manifest import NAME as MANIFEST_NAME
 from psdb_store.log.hard_state import NAME as MEMBER_NAME
-from psdb_store.records.record_cache import Home
+from psdb_store.records.record_cache import CachedFile
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -38,7 +38,7 @@ class FileWriter:
         self._fresh = data is None
         if data is None:
             path = f"{folder}/{take_number():08d}.jsonl"
-            data = DataFile(path, Home(engine.cold, path))
+            data = DataFile(path, CachedFile(engine.cold, path))
         self.data = data
         self._path = f"{self._dbpath}/{data.path}"
         self._file: Any = None

@@ -39,11 +39,11 @@ from psdb_store.files.document_json import id_keys, read_document, read_plain
 from psdb_store.indexes.index import IdIndex
 from psdb_store.indexes.kinds import make_index
 from psdb_store.options import StoreOptions
-from psdb_store.records.catalog import Catalogue, attach_index, make_collection
+from psdb_store.records.catalog import Catalog, attach_index, make_collection
 from psdb_store.records.collection import Collection
-from psdb_store.records.lazy_record_map import Unmade
+from psdb_store.records.lazy_record_map import LazyRecordMap
 from psdb_store.records.record import NOT_PLAIN, Record
-from psdb_store.records.record_cache import Cold, Home, packed
+from psdb_store.records.record_cache import CachedFile, RecordCache, packed
 from psdb_world import collector
 from psdb_world.ports import Disk, World
 
@@ -55,7 +55,7 @@ _BITE_BYTES: Final = 32 * 1024
 
 
 async def open_data_file(
-    disk: Disk, cold: Cold, entry: dict[str, Any], options: StoreOptions
+    disk: Disk, cold: RecordCache, entry: dict[str, Any], options: StoreOptions
 ) -> DataFile:
     """Check a file that the manifest names, and cut what an unfinished checkpoint left behind it.
 
@@ -64,7 +64,7 @@ async def open_data_file(
     path = cold.full_path(entry["path"])
     digest = await verify(disk, path, entry, options.block_bytes)
     await disk.submit(THREAD, lambda: cut_rest(disk, path, entry["bytes"]))
-    home = Home(cold, entry["path"])
+    home = CachedFile(cold, entry["path"])
     return DataFile(entry["path"], home, entry["bytes"], entry["lines"], digest)
 
 
@@ -88,7 +88,7 @@ class _Progress:
 
 
 async def load_collections(
-    world: World, cold: Cold, catalogue: Catalogue, rows: list[dict[str, Any]],
+    world: World, cold: RecordCache, catalog: Catalog, rows: list[dict[str, Any]],
     options: StoreOptions, at: int,
 ) -> None:
     """Make the collections that a manifest names, and read their files.
@@ -96,7 +96,7 @@ async def load_collections(
     Args:
         world: The ports.
         cold: Bounds what is resident.
-        catalogue: Where they are entered.
+        catalog: Where they are entered.
         rows: The manifest's part about them.
         options: Sizes.
         at: As for `load_collection`.
@@ -120,11 +120,11 @@ async def load_collections(
                 )
         c.next_rid = max(c.next_rid, fields["nextRid"])
         c.saved_rid = c.next_rid - 1
-        catalogue.add(c)
+        catalog.add(c)
 
 
 async def load_collection(
-    world: World, cold: Cold, c: Collection, fields: dict[str, Any], options: StoreOptions, at: int,
+    world: World, cold: RecordCache, c: Collection, fields: dict[str, Any], options: StoreOptions, at: int,
     progress: _Progress,
 ) -> None:
     """Read a collection's data file into its records, and fill its indexes.
@@ -143,7 +143,7 @@ async def load_collection(
     disk, entry = world.disk, fields["files"][0]
     path = cold.full_path(entry["path"])
     check_exists(disk, path)
-    c.data = DataFile(entry["path"], Home(cold, entry["path"]), entry["bytes"], entry["lines"])
+    c.data = DataFile(entry["path"], CachedFile(cold, entry["path"]), entry["bytes"], entry["lines"])
     lazy = fields["count"] > options.eager_documents and "dataSize" in fields
     loader = _Loader(c, c.data.home, at, lazy=lazy)
     building = collector.building if options.set_apart else nullcontext
@@ -170,10 +170,10 @@ def _check_digest(path: str, data: DataFile, entry: dict[str, Any]) -> None:
         raise StorageDamagedError(path, 0, "the file does not have the digest in the manifest")
 
 
-async def warm_up(world: World, cold: Cold, catalogue: Catalogue, slice_documents: int) -> None:
+async def warm_up(world: World, cold: RecordCache, catalog: Catalog, slice_documents: int) -> None:
     """Read in the records of large collections while there is room for them."""
     try:
-        for c in catalogue.all():
+        for c in catalog.all():
             after: int | None = None
             while c.data is not None and c.data.home.cold and not c.dropped and cold.has_room:
                 records = c.scan(after, slice_documents)
@@ -194,7 +194,7 @@ class _Loader:
 
     """
 
-    def __init__(self, c: Collection, home: Home, at: int, *, lazy: bool) -> None:
+    def __init__(self, c: Collection, home: CachedFile, at: int, *, lazy: bool) -> None:
         self.rids: list[int] = []
         self._id_keys: list[bytes] = []  # of each line, empty for a deletion
         self._ascends = True  # no line has replaced or deleted another: `c.ids` is up to date
@@ -343,7 +343,7 @@ class _Loader:
         resident = list(self._resident.values())
         records: MutableMapping[int, Record] = self._resident
         if self._lazy:
-            records = Unmade(rids, self._at, self._home)
+            records = LazyRecordMap(rids, self._at, self._home)
             records.update(self._resident)
         else:
             data_size_bytes = sum([len(record.raw) for record in resident])

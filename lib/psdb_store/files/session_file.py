@@ -20,7 +20,7 @@ from psdb_store.files.data_file import FORMAT, DataFile, blocks, check_header, p
 from psdb_store.files.file_writer import FileWriter, file_fields
 from psdb_store.files.loading import open_data_file
 from psdb_store.log.lines import seal
-from psdb_store.records.record_cache import Cold
+from psdb_store.records.record_cache import RecordCache
 from psdb_store.records.sessions import SessionRecord, SessionTable, read_runs, runs_json
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ class SessionFile:
 
 
 async def load_sessions(
-    disk: Disk, cold: Cold, entry: dict[str, Any], options: StoreOptions, table: SessionTable
+    disk: Disk, cold: RecordCache, entry: dict[str, Any], options: StoreOptions, table: SessionTable
 ) -> SessionFile:
     """Read the file that the manifest names into the table.
 

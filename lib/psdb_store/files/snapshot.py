@@ -40,7 +40,7 @@ from psdb_store.log.journal import THREAD as JOURNAL_THREAD
 from psdb_store.log.lines import seal
 from psdb_store.log.recovery import NEW_SUFFIX
 from psdb_store.log.segments import Position, Segment, header_line, segment_name
-from psdb_store.records.catalog import Catalogue
+from psdb_store.records.catalog import Catalog
 from psdb_world.ports import DiskFile
 
 THREAD: Final = "snapshot"
@@ -224,7 +224,7 @@ class Incoming:
         await old.close(save=False)
         await self._disk.submit(THREAD, lambda: None)  # another snapshot's piece may be under way
         await self._disk.submit(JOURNAL_THREAD, self._switch)
-        _forget(old.catalogue)
+        _forget(old.catalog)
         return await Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)
 
     def _switch(self) -> None:
@@ -245,8 +245,8 @@ class Incoming:
         replace_file(self._disk, f"{self._engine.dbpath}/{NAME}", line)
 
 
-def _forget(catalogue: Catalogue) -> None:
-    for c in catalogue.all():
+def _forget(catalog: Catalog) -> None:
+    for c in catalog.all():
         c.dropped = True
 
 

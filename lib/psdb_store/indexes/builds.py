@@ -66,7 +66,7 @@ def check_wanted(c: Collection, index: Index) -> None:
     if c.dropped:
         raise _aborted(index, "collection dropped")
     if index.stopped is not None:
-        raise index.stopped.anew()
+        raise index.stopped.copy()
 
 
 async def stop(index: Index) -> None:

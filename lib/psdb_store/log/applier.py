@@ -8,7 +8,7 @@ not committed yet. What must stay true:
   committed: a leader's own writes are undone in the same way (`versions`);
 - an entry's kind is looked at before its effects: one that cannot be carried out here is refused
   whole, before anything of it is applied;
-- catalogue changes, and what becomes of prepared transactions, take effect when their entry is
+- catalog changes, and what becomes of prepared transactions, take effect when their entry is
   committed, never before.
 """
 
@@ -33,8 +33,8 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.lines import line_hash
 from psdb_store.log.record_effects import apply_effect, apply_inserts
-from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalogue
-from psdb_store.records.catalog import Catalogue, attach_index
+from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalog
+from psdb_store.records.catalog import Catalog, attach_index
 from psdb_store.records.mvcc import TailEntry
 from psdb_store.records.sessions import SessionTable, read_runs
 from psdb_store.transactions.prepared import KINDS, PreparedTransactions
@@ -58,10 +58,10 @@ class Applier:
     """
 
     def __init__(
-        self, catalogue: Catalogue, sessions: SessionTable, prepared: PreparedTransactions,
+        self, catalog: Catalog, sessions: SessionTable, prepared: PreparedTransactions,
         applied: Position,
     ) -> None:
-        self._catalogue = catalogue
+        self._catalog = catalog
         self._sessions = sessions
         self._prepared = prepared
         self.applied = applied
@@ -77,7 +77,7 @@ class Applier:
         """Take in the next entry's line."""
         self._lines.append(line)
 
-    def take_back(self, undone: list[TailEntry]) -> None:
+    def rollback(self, undone: list[TailEntry]) -> None:
         """Take in entries that were applied and undone (oldest first): they stay in the log."""
         if undone:
             self._lines.extendleft(reversed([entry.line for entry in undone]))
@@ -88,7 +88,7 @@ class Applier:
         for place, line in enumerate(self._lines, self.applied.index + 1):
             if place > index:
                 return None
-            if is_catalogue(line) and _new_indexes(_parse(line)):
+            if is_catalog(line) and _new_indexes(_parse(line)):
                 return place
         return None
 
@@ -97,7 +97,7 @@ class Applier:
         body = _parse(self._lines[0])
         built: dict[bytes, Index] = {}
         for effect in _new_indexes(body):
-            c = self._catalogue.by_uuid[bytes.fromhex(effect["ui"])]
+            c = self._catalog.by_uuid[bytes.fromhex(effect["ui"])]
             index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
             if isinstance(index, IdIndex):
                 continue
@@ -125,7 +125,7 @@ class Applier:
 
         Args:
             index: The last entry to apply.
-            settle: Called before each with the commit index its leader knew: catalogue changes up
+            settle: Called before each with the commit index its leader knew: catalog changes up
                 to there have to be in effect, since the entry may rely on them.
 
         """
@@ -157,14 +157,14 @@ class Applier:
             if op == "c":
                 changes += effects
                 continue
-            c = self._catalogue.by_uuid[bytes.fromhex(uuid)]
+            c = self._catalog.by_uuid[bytes.fromhex(uuid)]
             if op == "i":
                 entry.applied += apply_inserts(c, effects, at)
             else:
                 entry.applied += [apply_effect(c, effect, at) for effect in effects]
         if changes:
             entry.on_commit = lambda: self._change(changes, body["wall"])
-            entry.changes_catalogue = True
+            entry.changes_catalog = True
         if "lsid" in body:
             lsid = SessionId.from_json(body["lsid"])
             runs = read_runs(body["statements"])
@@ -173,13 +173,13 @@ class Applier:
         return entry
 
     def _change(self, changes: list[dict[str, Any]], wall_ms: int) -> None:
-        """Make catalogue changes take effect; a new index is filled at once."""
+        """Make catalog changes take effect; a new index is filled at once."""
         for effect in changes:
             uuid = bytes.fromhex(effect["ui"])
             change = from_json(effect["o"])
-            self._catalogue.apply(effect["ns"], uuid, change, wall_ms)
+            self._catalog.apply(effect["ns"], uuid, change, wall_ms)
             if "createIndexes" in change:
-                c = self._catalogue.by_uuid[uuid]
+                c = self._catalog.by_uuid[uuid]
                 index = c.indexes[change["spec"]["name"]]
                 at, built = self._built
                 ready = built.get(uuid + index.name.encode())

@@ -13,7 +13,7 @@ The fields of a line, in this order, after the checksum (see `lines` and `segmen
 | `wall` | the leader's wall clock, ms since 1970 |
 | `commit` | the leader's commit index when it made the line |
 | `v` | 2 or 3; absent in the first format |
-| `kind` | `noop`, `config`, `write`, `catalogue`; from 3 on `prepare`, `commit`, `abort` |
+| `kind` | `noop`, `config`, `write`, `catalog`; from 3 on `prepare`, `commit`, `abort` |
 | `by` | who wrote it: a user's command, `migration`, `rangeDeletion`, `ttl`; absent: the server |
 | `effects` | list, below |
 | `lsid`, `txnNumber`, `statements` | of a retryable write: id, number, `[first, last, result]`s |
@@ -26,7 +26,7 @@ An effect has `op`, `ns` (`db.collection`), `ui` (the collection's uuid, hex) an
 - `op` `i`: `rid` (record number), `o` (the document); `k` where it is sharded, `upsert: true`;
 - `op` `u`: `rid`, `k` and either `diff` (it was changed) or `o` (it was replaced by this);
 - `op` `d`: `rid`, `k`;
-- `op` `c`: `o`, a catalogue change, see `catalogue`.
+- `op` `c`: `o`, a catalog change, see `catalog`.
 
 `k` names the document: the shard key's fields, then `_id`. An effect has a `by` of its own where it
 was not who wrote the rest: `capped`. `before` is the document as it was, where the collection has
@@ -54,7 +54,7 @@ from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
 
 
 class Effect(Struct, frozen=True):
-    """One change to one record, or one catalogue change.
+    """One change to one record, or one catalog change.
 
     Attributes:
         op: `i`, `u`, `d` or `c`.
@@ -73,17 +73,17 @@ class Effect(Struct, frozen=True):
 
     @property
     def rid(self) -> int:
-        """Number of the record; 0 for a catalogue change."""
+        """Number of the record; 0 for a catalog change."""
         return int(self.body.get("rid", 0))
 
     @property
     def raw(self) -> bytes | None:
-        """BSON of the whole document (or catalogue change), None where only a diff is known."""
+        """BSON of the whole document (or catalog change), None where only a diff is known."""
         return raw_from_line(self.body["o"]) if "o" in self.body else None
 
     @property
     def document(self) -> Document | None:
-        """The whole document (or catalogue change), None where only a diff is known."""
+        """The whole document (or catalog change), None where only a diff is known."""
         return from_json(self.body["o"]) if "o" in self.body else None
 
     @property
@@ -98,7 +98,7 @@ class Effect(Struct, frozen=True):
 
     @property
     def document_key(self) -> Document:
-        """The fields that name the record: the shard key's, then `_id`. None of a catalogue change.
+        """The fields that name the record: the shard key's, then `_id`. None of a catalog change.
 
         Format 1 knows the `_id` only.
         """

@@ -124,7 +124,7 @@ class Journal:
         Returns the line, without newline. The index must be `end.index + 1`.
         """
         if self.failure is not None:
-            raise self.failure.anew()
+            raise self.failure.copy()
         index = self.end.index + 1
         line = seal(rest + _LINK % self.end.hash.encode())
         bare = line[:-1]
@@ -143,7 +143,7 @@ class Journal:
             if len(data) <= self.room and self._disk.append_here(THREAD, self._file, data):
                 return line[:-1]
         except OSError as error:
-            raise self._fail(error).anew() from error
+            raise self._fail(error).copy() from error
         return None
 
     def written_through(self, term: int, bare: bytes) -> None:
@@ -169,7 +169,7 @@ class Journal:
         a newer format.
         """
         if self.failure is not None:
-            raise self.failure.anew()
+            raise self.failure.copy()
         index = self.end.index + 1
         if not is_sound(bare) or entry_index(bare) != index:
             raise MongoError(Code.OPERATION_FAILED, f"this is not the line of entry {index}")

@@ -7,14 +7,14 @@ from collections.abc import Callable
 from psdb_base.errors import Code, MongoError
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
-from psdb_store.records.mvcc import Versions
+from psdb_store.records.mvcc import MvccStore
 from psdb_world.hybrid_clock import number_of
 
 
 class LogReader:
     """Reads committed entries; no segment goes whose entries are pinned."""
 
-    def __init__(self, journal: Journal, versions: Versions) -> None:
+    def __init__(self, journal: Journal, versions: MvccStore) -> None:
         self._journal = journal
         self._versions = versions
         self._pins: dict[int, int] = {}

@@ -73,7 +73,7 @@ class LogWriter:
     def check_writable(self) -> None:
         """Raise the final error after the disk failed, 10107 while not primary."""
         if self.refusal is not None:
-            raise self.refusal.anew()
+            raise self.refusal.copy()
 
     def append_write(
         self, at: int, effects: list[bytes], applied: list[Applied], session: SessionPart | None,
@@ -122,16 +122,16 @@ class LogWriter:
         if schedule.log_bytes >= schedule.log_bytes_max:
             schedule.start()
 
-    def append_catalogue(
+    def append_catalog(
         self, effects: list[bytes], wall_ms: int, on_commit: Callable[[], None],
         on_undo: Callable[[], None], by: str = "",
     ) -> int:
-        """Append a catalogue entry, which takes effect when it is committed."""
+        """Append a catalog entry, which takes effect when it is committed."""
         self.check_writable()
         entry = self._append("catalogue", effects, None, wall_ms, by=by)
         entry.on_commit, entry.on_undo = on_commit, on_undo
-        entry.changes_catalogue = True
-        self._state.catalogue_index = entry.index
+        entry.changes_catalog = True
+        self._state.catalog_index = entry.index
         return entry.index
 
     def append_prepare(self, session: SessionPart, effects: Effects, by: str) -> Prepared:
@@ -174,14 +174,14 @@ class LogWriter:
         wall_ms = self._wall.now_ms()
         state = self._state
         entry = self._append("config", [effect], None, wall_ms)
-        entry.on_commit = lambda: state.catalogue.apply("", bytes(16), change, wall_ms)
-        state.catalogue_index = entry.index
+        entry.on_commit = lambda: state.catalog.apply("", bytes(16), change, wall_ms)
+        state.catalog_index = entry.index
         state.memberships.append((entry.index, membership))
         return entry.index
 
     def _check_disk(self) -> None:
         if self.failure is not None:
-            raise self.failure.anew()
+            raise self.failure.copy()
 
     def _append(
         self, kind: str, effects: list[bytes], session: SessionPart | None, wall_ms: int,

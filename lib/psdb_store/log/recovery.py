@@ -26,7 +26,7 @@ from psdb_store.log.segments import (
     segment_name,
 )
 from psdb_store.options import StoreOptions
-from psdb_store.records.catalog import Catalogue
+from psdb_store.records.catalog import Catalog
 from psdb_world.ports import Disk, World
 
 NEW_SUFFIX: Final = ".new"
@@ -274,7 +274,7 @@ def recovered_terms(
     return (before.index, before.term), runs
 
 
-def report(world: World, opened: Opened, catalogue: Catalogue, started: float) -> None:
+def report(world: World, opened: Opened, catalog: Catalog, started: float) -> None:
     """Say in the server's log what a start has found."""
     log = world.log.bind(component="RECOVERY")
     if opened.cut is not None and opened.cut[2] != ONLY_BLANKS:
@@ -284,8 +284,8 @@ def report(world: World, opened: Opened, catalogue: Catalogue, started: float) -
         )
     log.info(
         7100002, "Data files and journal are loaded",
-        collections=len(catalogue.by_uuid),
-        documents=sum(c.count for c in catalogue.all()),
+        collections=len(catalog.by_uuid),
+        documents=sum(c.count for c in catalog.all()),
         entriesReplayed=len(opened.lines), lastIndex=opened.journal.end.index,
         seconds=round(world.clock.monotonic() - started, 3),
     )

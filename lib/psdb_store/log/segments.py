@@ -165,8 +165,8 @@ def is_membership(line: bytes) -> bool:
     return _is_of(line, b'"config"')
 
 
-def is_catalogue(line: bytes) -> bool:
-    """Tell whether an entry's line holds catalogue changes."""
+def is_catalog(line: bytes) -> bool:
+    """Tell whether an entry's line holds catalog changes."""
     return _is_of(line, b'"catalogue"')
 
 

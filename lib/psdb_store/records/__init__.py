@@ -1,1 +1,1 @@
-"""Records in memory: versions, collections, sessions, the catalogue."""
+"""Records in memory: versions, collections, sessions, the catalog."""

@@ -1,6 +1,6 @@
-"""The catalogue: which collections there are, and the entries that change it.
+"""The catalog: which collections there are, and the entries that change it.
 
-A catalogue change is an effect `c` of an entry of kind `catalogue`; its `o` is one of
+A catalog change is an effect `c` of an entry of kind `catalog`; its `o` is one of
 
 | document | effect |
 |---|---|
@@ -39,7 +39,7 @@ from psdb_store.records.sessions import SessionTable
 ID_INDEX_SPEC: Final[Document] = {"v": 2, "key": {"_id": 1}, "name": "_id_"}
 
 
-class Catalogue:
+class Catalog:
     """All collections, by name and by uuid.
 
     Attributes:
@@ -79,7 +79,7 @@ class Catalogue:
     # -- applying --------------------------------------------------------------------------------
 
     def apply(self, ns: str, uuid: bytes, change: Document, wall_ms: int) -> None:
-        """Apply one catalogue change; a new index is left empty.
+        """Apply one catalog change; a new index is left empty.
 
         Args:
             ns: The effect's namespace.
@@ -142,18 +142,18 @@ class Catalogue:
         """Nothing is left to do: the entry's other effects dropped every collection."""
 
 
-_Apply = Callable[[Catalogue, str, bytes, Document, int], None]
+_Apply = Callable[[Catalog, str, bytes, Document, int], None]
 
 _APPLY: Final[dict[str, _Apply]] = {
-    "collMod": Catalogue._modify,  # noqa: SLF001
-    "create": Catalogue._create,  # noqa: SLF001
-    "createIndexes": Catalogue._create_index,  # noqa: SLF001
-    "drop": Catalogue._drop,  # noqa: SLF001
-    "dropDatabase": Catalogue._drop_database,  # noqa: SLF001
-    "dropIndexes": Catalogue._drop_index,  # noqa: SLF001
-    "forgetSessions": Catalogue._forget_sessions,  # noqa: SLF001
-    "membership": Catalogue._membership,  # noqa: SLF001
-    "renameCollection": Catalogue._rename,  # noqa: SLF001
+    "collMod": Catalog._modify,  # noqa: SLF001
+    "create": Catalog._create,  # noqa: SLF001
+    "createIndexes": Catalog._create_index,  # noqa: SLF001
+    "drop": Catalog._drop,  # noqa: SLF001
+    "dropDatabase": Catalog._drop_database,  # noqa: SLF001
+    "dropIndexes": Catalog._drop_index,  # noqa: SLF001
+    "forgetSessions": Catalog._forget_sessions,  # noqa: SLF001
+    "membership": Catalog._membership,  # noqa: SLF001
+    "renameCollection": Catalog._rename,  # noqa: SLF001
 }
 
 

@@ -22,11 +22,11 @@ from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.blocks import BLOCK_BITS, Block
 from psdb_store.records.excerpts import Excerpts
-from psdb_store.records.lazy_record_map import Unmade
+from psdb_store.records.lazy_record_map import LazyRecordMap
 from psdb_store.records.record import HOT, Record, documents_of
 
 if TYPE_CHECKING:
-    from psdb_store.transactions.write_intents import Claims
+    from psdb_store.transactions.write_intents import WriteIntents
 
 __all__ = ["Collection", "IdIndex", "Index", "Record"]
 
@@ -42,10 +42,10 @@ class Collection:
         options: As given to `create` (and `collMod`).
         indexes: Ready indexes by name, `_id_` first.
         building: Indexes being built; writes keep them up to date.
-        busy: Awaitable while a catalogue operation has the collection; writers wait, then look
+        busy: Awaitable while a catalog operation has the collection; writers wait, then look
             the collection up again.
         virtual: It shows something that is kept elsewhere: never logged nor saved.
-        dropped: It is no longer in the catalogue.
+        dropped: It is no longer in the catalog.
         changed_at: When it or an index of it was changed last here, as a cluster time's number.
         count: Number of documents.
         data_size_bytes: Sum of the documents' BSON.
@@ -78,7 +78,7 @@ class Collection:
         self.busy: Awaitable[None] | None = None
         self.dropped = False
         self.changed_at = 0
-        self.claims: Claims | None = None
+        self.claims: WriteIntents | None = None
         self.count = 0
         self.data_size_bytes = 0
         self.excerpts: Excerpts | None = None
@@ -109,7 +109,7 @@ class Collection:
         self.log_insert = b'{"op":"i",%b,"rid":' % where
         self.log_update = b'{"op":"u",%b,"rid":' % where
         self.log_delete = b'{"op":"d",%b,"rid":' % where
-        self.log_catalogue = b'{"op":"c",%b,"o":' % where
+        self.log_catalog = b'{"op":"c",%b,"o":' % where
 
     def __repr__(self) -> str:
         return f"Collection({self.ns}, {self.count} documents)"
@@ -170,7 +170,7 @@ class Collection:
         do not disturb the position.
         """
         records = self.records
-        if type(records) is Unmade and records.is_whole:
+        if type(records) is LazyRecordMap and records.is_whole:
             records = self.records = records.made
         found: list[Record] = []
         from_start = after is None and not reverse

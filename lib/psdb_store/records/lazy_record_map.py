@@ -13,12 +13,12 @@ from collections.abc import Iterator, MutableMapping
 from typing import Final
 
 from psdb_store.records.record import Record, cold_records
-from psdb_store.records.record_cache import Home
+from psdb_store.records.record_cache import CachedFile
 
 _PAGE_BITS: Final = 8
 
 
-class Unmade(MutableMapping[int, Record]):
+class LazyRecordMap(MutableMapping[int, Record]):
     """Records by number, standing in for a dictionary until all are made.
 
     Attributes:
@@ -26,7 +26,7 @@ class Unmade(MutableMapping[int, Record]):
 
     """
 
-    def __init__(self, rids: list[int], at: int, home: Home) -> None:
+    def __init__(self, rids: list[int], at: int, home: CachedFile) -> None:
         """Begin with ascending numbers, whose lines are in a home's file, all of one time."""
         self.made: dict[int, Record] = {}
         self._at, self._home = at, home

@@ -23,7 +23,7 @@ from psdb_base.session_id import SessionId
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import Past, version_keys
-from psdb_store.records.read_view import View
+from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
 from psdb_world.hybrid_clock import number_of, time_of
@@ -49,7 +49,7 @@ class TailEntry(Struct):
         session: Session id and the record before the entry.
         on_commit: Makes it take effect where that is not at once; `applied` has it from then on.
         on_undo: Called instead when the entry is undone.
-        changes_catalogue: Its effect is on collections and indexes.
+        changes_catalog: Its effect is on collections and indexes.
 
     """
 
@@ -62,10 +62,10 @@ class TailEntry(Struct):
     session: tuple[SessionId, SessionRecord | None] | None = None
     on_commit: Callable[[], None] | None = None
     on_undo: Callable[[], None] | None = None
-    changes_catalogue: bool = False
+    changes_catalog: bool = False
 
 
-class Versions:
+class MvccStore:
     """The uncommitted tail, the open views, and the versions superseded but still needed.
 
     Attributes:
@@ -96,7 +96,7 @@ class Versions:
         self.committed_wall = 0
         self.committed_line = b""
         self.horizon = 0
-        self._views: dict[int, View] = {}
+        self._views: dict[int, ReadView] = {}
         self._superseded: deque[Superseded] = deque()
         self._kept_bytes = 0
         self.commit_index = 0
@@ -126,7 +126,7 @@ class Versions:
                     yield applied
 
     def committed(self, index: int) -> None:
-        """Entries up to `index` are committed: catalogue changes take effect, undo is forgotten."""
+        """Entries up to `index` are committed: catalog changes take effect, undo is forgotten."""
         tail = self.tail
         self.commit_index = index
         while tail and tail[0].index <= index:
@@ -166,18 +166,18 @@ class Versions:
                 self._superseded.append((index, at, wall, c, new, old))
                 self._kept_bytes += len(old.raw) + _VERSION_OVERHEAD_BYTES
 
-    def open_view(self, at: int) -> View:
+    def open_view(self, at: int) -> ReadView:
         """Register a view at a time; 239 SnapshotTooOld when what it would see is gone."""
         if at < self.horizon:
             raise MongoError(
                 Code.SNAPSHOT_TOO_OLD,
                 f"Read timestamp {time_of(at)} is older than the oldest available timestamp.",
             )
-        view = View(self, at)
+        view = ReadView(self, at)
         self._views[id(view)] = view
         return view
 
-    def close_view(self, view: View) -> None:
+    def close_view(self, view: ReadView) -> None:
         """Forget a view and drop the versions that only it needed."""
         self._views.pop(id(view), None)
         self.collect()

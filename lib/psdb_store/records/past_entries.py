@@ -17,7 +17,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
-    from psdb_store.records.mvcc import TailEntry, Versions
+    from psdb_store.records.mvcc import MvccStore, TailEntry
 
 _NONE: Final = SortedList()
 
@@ -29,7 +29,7 @@ class Past:
     to date at each use; of the tail, which may be undone, they are worked out each time.
     """
 
-    def __init__(self, versions: Versions) -> None:
+    def __init__(self, versions: MvccStore) -> None:
         self._versions = versions
         self._kept: dict[int, tuple[Index, Collection, Any, list[int]]] = {}
         self._of_tail: tuple[tuple[TailEntry, TailEntry, int], dict[int, list[bytes]]] | None = None

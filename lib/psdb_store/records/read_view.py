@@ -13,10 +13,10 @@ from psdb_store.records.past_entries import version_keys
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
-    from psdb_store.records.mvcc import Versions
+    from psdb_store.records.mvcc import MvccStore
 
 
-class View:
+class ReadView:
     """The state at one cluster time, for as long as the view is open.
 
     It is read by record number, by `_id`, in natural order and through any index; a writer that
@@ -29,9 +29,9 @@ class View:
 
     _deleted: Deleted | None = None
 
-    def __init__(self, versions: Versions, at: int) -> None:
+    def __init__(self, versions: MvccStore, at: int) -> None:
         self.at = at
-        self._versions: Versions | None = versions
+        self._versions: MvccStore | None = versions
 
     def record_at(self, c: Collection, rid: int) -> Record | None:
         """Return the version of a record that the view sees, None when there is none."""
@@ -154,7 +154,7 @@ class Deleted:
         self._known: dict[tuple[int, bytes], int] = {}
         self._upto = 0
 
-    def find(self, versions: Versions, view: View, c: Collection, id_key: bytes) -> int | None:
+    def find(self, versions: MvccStore, view: ReadView, c: Collection, id_key: bytes) -> int | None:
         """Return the number of the record that had an `_id` key at the view."""
         newest = max(self._upto, versions.commit_index)
         gone = (

@@ -18,7 +18,7 @@ from psdb_base.bson_codec import decode, decode_plain
 from psdb_base.values import Document
 
 if TYPE_CHECKING:
-    from psdb_store.records.record_cache import Home
+    from psdb_store.records.record_cache import CachedFile
 
 NOT_PLAIN: Final[Any] = object()
 """In the `doc` slot of a record whose bytes only the exact codec reads (never cached)."""
@@ -48,7 +48,7 @@ class Record(Struct, eq=False, gc=False):
     at: int
     prev: Record | None = None
     doc: Any = None
-    home: Home | None = None
+    home: CachedFile | None = None
     # Without this a record has the size of a dictionary or list, and shares their pools in Python's
     # allocator. A few of those that live on would keep half of a dropped collection's memory.
     _padding: None = None
@@ -103,7 +103,7 @@ class ColdRecord(Record):
         return home.read_back(self)
 
 
-def cold_records(rids: Iterable[int], at: int, home: Home) -> list[Record]:
+def cold_records(rids: Iterable[int], at: int, home: CachedFile) -> list[Record]:
     """Make the records of lines that have not been read."""
     records: list[Record] = list(
         map(ColdRecord, rids, repeat(b""), repeat(at), repeat(None), repeat(None), repeat(home))

@@ -83,7 +83,7 @@ class Offsets:
         return self._pages[rid >> _PAGE_BITS][rid & (_PAGE - 1)]
 
 
-class Cold:
+class RecordCache:
     """The bound of one engine's resident records, and its open data files.
 
     Attributes:
@@ -101,7 +101,7 @@ class Cold:
         self.resident_bytes = 0
         self.reads = 0
         self.evictions = 0
-        self._homes: dict[int, Home] = {}
+        self._homes: dict[int, CachedFile] = {}
         self._files: dict[str, DiskFile] = {}
 
     @property
@@ -128,11 +128,11 @@ class Cold:
             if not home.evict(max(over, share)):
                 return
 
-    def enter(self, home: Home) -> None:
+    def enter(self, home: CachedFile) -> None:
         """Count a home's records from now on."""
         self._homes[id(home)] = home
 
-    def leave(self, home: Home) -> None:
+    def leave(self, home: CachedFile) -> None:
         """Forget a home and its records: its collection was dropped."""
         if self._homes.pop(id(home), None) is not None:
             self.resident_bytes -= home.resident_bytes
@@ -168,7 +168,7 @@ class Cold:
             self.close_file(path)
 
 
-class Home:
+class CachedFile:
     """The saved records of one collection: where their lines are, which are resident.
 
     Attributes:
@@ -185,7 +185,7 @@ class Home:
         "resident_bytes", "typical_bytes",
     )  # fmt: skip
 
-    def __init__(self, store: Cold, path: str) -> None:
+    def __init__(self, store: RecordCache, path: str) -> None:
         self._store = store
         self.path = path
         self.offsets = Offsets()
@@ -366,5 +366,5 @@ class Home:
         return StorageDamagedError(self._store.full_path(self.path), number, reason)
 
 
-def _resident_bytes(home: Home) -> int:
+def _resident_bytes(home: CachedFile) -> int:
     return home.resident_bytes

@@ -18,17 +18,17 @@ from typing import Any, TypeAlias
 
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
-from psdb_store.records.mvcc import Versions
-from psdb_store.records.read_view import View
+from psdb_store.records.mvcc import MvccStore
+from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.transactions.snapshot import Snapshot
 
 
-class _Committed(View):
+class _Committed(ReadView):
     """The view at the time of the last committed entry, whichever that is."""
 
-    def __init__(self, versions: Versions) -> None:
-        self._versions: Versions | None = versions
+    def __init__(self, versions: MvccStore) -> None:
+        self._versions: MvccStore | None = versions
         self._kept = versions
 
     @property
@@ -42,7 +42,7 @@ class Committed(Snapshot):
 
     __slots__ = ("_versions",)
 
-    def __init__(self, collection: Collection, versions: Versions) -> None:
+    def __init__(self, collection: Collection, versions: MvccStore) -> None:
         super().__init__(collection, _Committed(versions))
         self._versions = versions
 

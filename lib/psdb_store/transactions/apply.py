@@ -64,7 +64,7 @@ def effects_of(
     They are carried out and undone in one turn, so each is what a plain write would have logged.
     """
     effects = [
-        b"%b%b}" % (c.log_catalogue, document_line(encode(change), change))
+        b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
         for c in made for change in _creation(c)
     ]
     with engine.unit(by) as unit:
@@ -74,7 +74,7 @@ def effects_of(
 
 
 def _creation(c: Collection) -> list[Document]:
-    """Return the changes of the catalogue that make a collection with its indexes."""
+    """Return the changes of the catalog that make a collection with its indexes."""
     create: Document = {
         "create": c.name, "options": c.options, "idIndex": c.indexes["_id_"].spec,
     }

@@ -2,7 +2,7 @@
 
 The commit's entry makes them for real, with all else that the transaction has done. Who has made a
 collection of the same name meanwhile has won: the commit is a write conflict then. While a member
-of the set reads no such entries, the collections are made just before, by the catalogue's own ones
+of the set reads no such entries, the collections are made just before, by the catalog's own ones
 (`make_real`), and a crash in between leaves them empty.
 """
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def make(engine: Engine, db: str, name: str, options: Document) -> Collection:
-    """Make a collection that is in no catalogue."""
+    """Make a collection that is in no catalog."""
     c = make_collection(db, name, engine.world.random.uuid(), options)
     collation = {"collation": options["collation"]} if "collation" in options else {}
     add_index(engine, c, {**ID_INDEX_SPEC, **collation})
@@ -35,7 +35,7 @@ def add_index(engine: Engine, c: Collection, spec: Document) -> None:
 
 
 async def make_real(engine: Engine, own: list[Collection]) -> dict[Collection, Collection]:
-    """Enter collections into the catalogue, all or none; return for each the one that is there."""
+    """Enter collections into the catalog, all or none; return for each the one that is there."""
     real: dict[Collection, Collection] = {}
     try:
         for c in own:
@@ -46,12 +46,12 @@ async def make_real(engine: Engine, own: list[Collection]) -> dict[Collection, C
             for index in c.secondary:
                 await engine.create_index(real[c], index.spec)
     except BaseException:
-        await take_back(engine, list(real.values()))
+        await rollback(engine, list(real.values()))
         raise
     return real
 
 
-async def take_back(engine: Engine, made: list[Collection]) -> None:
+async def rollback(engine: Engine, made: list[Collection]) -> None:
     """Drop collections that were made for a commit that did not come, unless others use them."""
     for c in made:
         if not c.count and not c.dropped:

@@ -25,7 +25,7 @@ class OpenTransactions:
     """The open transactions, in the order of their beginning.
 
     Attributes:
-        waiting: Changes of the catalogue that wait for some to end. They have done nothing yet.
+        waiting: Changes of the catalog that wait for some to end. They have done nothing yet.
 
     """
 
@@ -77,7 +77,7 @@ class OpenTransactions:
             if _uses(transaction, (name,)):
                 transaction.end()
 
-    # -- changes of the catalogue ----------------------------------------------------------------
+    # -- changes of the catalog ----------------------------------------------------------------
 
     def using(self, names: Sequence[str]) -> Transaction | Prepared | None:
         """Return one that has used any of these collections or databases and has not ended."""

@@ -7,7 +7,7 @@ taken all of it over. So has a start: the manifest holds the table as well. What
 
 - who is prepared keeps its records, its unique keys and the numbers of its new records, on every
   member, until the decision is committed;
-- a decision takes effect when its entry is committed, as changes of the catalogue do: its time lies
+- a decision takes effect when its entry is committed, as changes of the catalog do: its time lies
   before its entry's, and a view in between must not see what may be undone;
 - nobody else ends a prepared transaction: neither its client nor its time, nor what ends sessions.
 """
@@ -28,11 +28,11 @@ from psdb_store.latch import Latch
 from psdb_store.log.record_effects import apply_effect
 from psdb_store.records.mvcc import Applied, TailEntry, forget_superseded
 from psdb_store.records.sessions import Run, pack_statements
-from psdb_store.transactions.write_intents import Claims
+from psdb_store.transactions.write_intents import WriteIntents
 from psdb_world.hybrid_clock import number_of, time_of
 
 if TYPE_CHECKING:
-    from psdb_store.records.catalog import Catalogue
+    from psdb_store.records.catalog import Catalog
     from psdb_store.records.collection import Collection
     from psdb_store.records.sessions import SessionTable
 
@@ -90,11 +90,11 @@ class Prepared:
 
     # -- claims ----------------------------------------------------------------------------------
 
-    def claim(self, catalogue: Catalogue) -> None:
+    def claim(self, catalog: Catalog) -> None:
         """Keep others from what it changes, as the state is now."""
         latest: dict[tuple[str, int], Document | None] = {}
         for effect in self.effects:
-            c = catalogue.by_uuid.get(bytes.fromhex(effect["ui"]))
+            c = catalog.by_uuid.get(bytes.fromhex(effect["ui"]))
             if c is None:
                 continue  # it makes the collection itself, and nobody else knows that
             rid = effect["rid"]
@@ -110,14 +110,14 @@ class Prepared:
             latest[place] = document
             c.next_rid = max(c.next_rid, rid + 1)
             if c.claims is None:
-                c.claims = Claims()
+                c.claims = WriteIntents()
             if rid not in c.claims.records:
                 c.claims.records[rid] = self
                 self._records.append((c, rid))
             if document is not None:
                 self._claim_keys(c, c.claims, document, rid)
 
-    def _claim_keys(self, c: Collection, claims: Claims, document: Document, rid: int) -> None:
+    def _claim_keys(self, c: Collection, claims: WriteIntents, document: Document, rid: int) -> None:
         keys = [("_id_", c.key_of(document, rid))]
         for index in c.secondary:
             if index.ready and (index.unique or index.prepare_unique):
@@ -144,8 +144,8 @@ class Prepared:
 class PreparedTransactions:
     """The table of one store, as its log has made it; oldest first."""
 
-    def __init__(self, catalogue: Catalogue, sessions: SessionTable) -> None:
-        self._catalogue = catalogue
+    def __init__(self, catalog: Catalog, sessions: SessionTable) -> None:
+        self._catalog = catalog
         self._sessions = sessions
         self.known: dict[tuple[SessionId, int], Prepared] = {}
 
@@ -217,7 +217,7 @@ class PreparedTransactions:
 
     def _enter(self, prepared: Prepared) -> None:
         self.known[prepared.lsid, prepared.number] = prepared
-        prepared.claim(self._catalogue)
+        prepared.claim(self._catalog)
 
     def _leave(self, prepared: Prepared) -> None:
         del self.known[prepared.lsid, prepared.number]
@@ -233,9 +233,9 @@ class PreparedTransactions:
                 uuid = bytes.fromhex(effect["ui"])
                 if effect["op"] == "c":
                     change = from_json(effect["o"])
-                    self._catalogue.apply(effect["ns"], uuid, change, wall_ms)
+                    self._catalog.apply(effect["ns"], uuid, change, wall_ms)
                 else:
-                    applied.append(apply_effect(self._catalogue.by_uuid[uuid], effect, at))
+                    applied.append(apply_effect(self._catalog.by_uuid[uuid], effect, at))
             record = self._sessions.get(prepared.lsid)
             if record is None or record.txn_number <= prepared.number:
                 self._sessions.note(prepared.lsid, prepared.number, COMMITTED, wall_ms)

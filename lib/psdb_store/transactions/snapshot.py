@@ -9,7 +9,7 @@ from typing import Any
 
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
-from psdb_store.records.read_view import View
+from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 
 
@@ -24,13 +24,13 @@ class Snapshot:
 
     __slots__ = ("collection", "view")
 
-    def __init__(self, collection: Collection, view: View) -> None:
+    def __init__(self, collection: Collection, view: ReadView) -> None:
         self.collection = collection
         self.view = view
 
     @property
     def dropped(self) -> bool:
-        """Whether the collection is no longer in the catalogue."""
+        """Whether the collection is no longer in the catalog."""
         return self.collection.dropped
 
     @property

@@ -20,7 +20,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
 from psdb_store.transactions.snapshot import Snapshot
-from psdb_store.transactions.write_intents import Claims, write_conflict
+from psdb_store.transactions.write_intents import WriteIntents, write_conflict
 
 if TYPE_CHECKING:
     from psdb_store.transactions.transaction import Transaction
@@ -214,10 +214,10 @@ class Staged(Snapshot):
 
     # -- claims ----------------------------------------------------------------------------------
 
-    def _claims(self) -> Claims:
+    def _claims(self) -> WriteIntents:
         c = self.collection
         if c.claims is None:
-            c.claims = Claims()
+            c.claims = WriteIntents()
         return c.claims
 
     def _claim(self, rid: int) -> None:

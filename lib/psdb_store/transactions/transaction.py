@@ -195,7 +195,7 @@ class Transaction:
         if engine.writer.entry_format < WITH_PREPARED:
             await self._enter_collections()
             return self.commit(by, lsid, txn_number)
-        async with engine.catalogue_lock:
+        async with engine.catalog_lock:
             self.check()
             try:
                 self._check_names()
@@ -207,11 +207,11 @@ class Transaction:
                 self.end()
 
     async def _enter_collections(self) -> None:
-        """Enter the collections that it has made into the catalogue; only the commit may follow."""
+        """Enter the collections that it has made into the catalog; only the commit may follow."""
         try:
             real = await created_collections.make_real(self._engine, list(self.made.values()))
             if not self.is_open:
-                await created_collections.take_back(self._engine, list(real.values()))
+                await created_collections.rollback(self._engine, list(real.values()))
             self.check()
         except BaseException:
             self.end()
@@ -239,8 +239,8 @@ class Transaction:
             self.end()
 
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
-        """Prepare it; one that has made collections waits for other changes of the catalogue."""
-        async with self._engine.catalogue_lock if self.made else nullcontext():
+        """Prepare it; one that has made collections waits for other changes of the catalog."""
+        async with self._engine.catalog_lock if self.made else nullcontext():
             return self.prepare_now(by, lsid, txn_number)
 
     def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:

@@ -45,7 +45,7 @@ def write_conflict() -> MongoError:
     return MongoError(Code.WRITE_CONFLICT, CONFLICT)
 
 
-class ClaimedError(MongoError):
+class IntentConflictError(MongoError):
     """A write has met what a transaction claims: it has to wait for the end, and look again.
 
     Attributes:
@@ -58,7 +58,7 @@ class ClaimedError(MongoError):
         self.holder = holder
 
 
-class Claims:
+class WriteIntents:
     """The claims on one collection; a collection without any has no such object.
 
     Attributes:
@@ -98,5 +98,5 @@ _SERVERS_OWN: Final = frozenset({"", "migration", "rangeDeletion", "ttl"})
 
 def _meet(holder: Holder, by: str) -> None:
     if by not in _SERVERS_OWN or holder.is_prepared:
-        raise ClaimedError(holder)
+        raise IntentConflictError(holder)
     holder.end()

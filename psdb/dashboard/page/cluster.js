@@ -49,7 +49,7 @@ export class ClusterView {
   }
 
   drawChunks(news) {
-    this.chunks.hidden = !news.chunks.length && !news.catalogueError;
+    this.chunks.hidden = !news.chunks.length && !news.catalogError;
     const colour = (shard) => `shard c${news.shards.indexOf(shard) % 8}`;
     const pictures = news.chunks.map((one) => {
       const counts = new Map(news.shards.map((shard) => [shard, 0]));
@@ -73,7 +73,7 @@ export class ClusterView {
           h("i", {class: colour(shard)}), shard, h("b", {}, String(count))))));
     });
     this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in the order of the shard key")),
-      news.catalogueError ? h("p", {class: "error"}, news.catalogueError) : "", ...pictures);
+      news.catalogError ? h("p", {class: "error"}, news.catalogError) : "", ...pictures);
   }
 
   drawOperations(news) {

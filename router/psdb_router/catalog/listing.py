@@ -23,7 +23,7 @@ async def _rows(server: Shard, db: str, command: Document) -> list[Document]:
     return rows
 
 
-async def cluster_catalogue(router: Router, db: str, spec: Document) -> list[Document]:
+async def cluster_catalog(router: Router, db: str, spec: Document) -> list[Document]:
     """Return a row for each collection of a database; on `admin`, of the whole cluster."""
     config = router.routing.config
     tracked = {row["_id"]: row for row in await _rows(config, "config", {"find": "collections"})}

@@ -117,7 +117,7 @@ class MergedEvents:
     def _check_failures(self) -> None:
         for stream in self._streams:
             if stream.failure is not None and not stream.events:
-                raise stream.failure.anew()
+                raise stream.failure.copy()
 
     async def check_shards(self) -> None:
         """Raise 234, after which drivers resume, when the cluster has other shards by now.

@@ -113,7 +113,7 @@ async def create_indexes(request: Request, found: ChunkMap) -> Any:
         return await on_all(request, found, done=done)
     except MongoError as error:
         if done and error.code not in STALE_CODES:  # else all of it is sent again
-            await _take_back(request, found, done)
+            await _rollback(request, found, done)
         raise
 
 
@@ -127,7 +127,7 @@ async def _listed(request: Request, found: ChunkMap) -> list[Document]:
     return specs
 
 
-async def _take_back(request: Request, found: ChunkMap, shards: list[str]) -> None:
+async def _rollback(request: Request, found: ChunkMap, shards: list[str]) -> None:
     """Drop the indexes that some shards have made and another one has refused."""
     router, passthrough = router_of(request), Passthrough.of(request)
     names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])  # some shard took them

@@ -151,7 +151,7 @@ async def _operations(router: Router, options: Document) -> list[Document]:
 
 
 async def _coordinators(router: Router) -> list[Document]:
-    """Return the changes of the catalogue under way: the config servers drive them."""
+    """Return the changes of the catalog under way: the config servers drive them."""
     config = router.routing.config
     if config.is_away():
         return []
@@ -200,9 +200,9 @@ async def aggregate_on_shards(request: Request) -> Reply:
 
         rows = await data_distribution(router)
     elif name == "$listClusterCatalog":
-        from psdb_router.catalog.listing import cluster_catalogue
+        from psdb_router.catalog.listing import cluster_catalog
 
-        rows = await cluster_catalogue(router, db, pipeline[0][name])
+        rows = await cluster_catalog(router, db, pipeline[0][name])
     elif name == "$querySettings":
         command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}
         rows = (await router.routing.config.command("admin", command))["cursor"]["firstBatch"]

@@ -25,10 +25,10 @@ from psdb_server.auth.accounts import Account
 from psdb_server.auth.authorization import authorize
 from psdb_server.auth.resources import allows
 from psdb_server.dispatch.command import CommandTable
-from psdb_server.dispatch.middleware import Way
+from psdb_server.dispatch.middleware import HandlerChain
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.frames import BODY_AT, MORE_TO_COME
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_router.commands.routes import Route
@@ -44,7 +44,7 @@ _LONG_WAY: Final = frozenset({"autocommit", "maxTimeMS", "startTransaction"})
 """Arguments that the router has to heed itself."""
 
 
-def direct_routes(table: CommandTable, ways: dict[str, Way]) -> dict[str, Route]:
+def direct_routes(table: CommandTable, ways: dict[str, HandlerChain]) -> dict[str, Route]:
     """Return the routes that may be short: at most who sends their commands is asked here."""
     return {
         name: row for name, row in table.items()  # type: ignore[misc]
@@ -72,7 +72,7 @@ def shard_here(
     db, name = body.get("$db"), body[route.name]
     if type(name) is not str or type(db) is not str or not _LONG_WAY.isdisjoint(body):
         return None
-    if message.flags & MORE_TO_COME or connection.kind is Peer.UNKNOWN:
+    if message.flags & MORE_TO_COME or connection.kind is PeerKind.UNKNOWN:
         return None
     if route.written and statements_of(route.name, message, body) != 1:
         return None

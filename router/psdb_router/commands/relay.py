@@ -14,7 +14,7 @@ from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import Target
 from psdb_router.commands.direct import is_sent_back
 from psdb_server.dispatch.error_labels import labelled
-from psdb_server.dispatch.templates import Answer, Precedent
+from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_wire.connection import Connection
 from psdb_wire.frames import OP_MSG, Message, parse
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _WRITES: Final = ("insert", "update")
 
 
-def may_relay(known: Precedent) -> bool:
+def may_relay(known: RequestTemplate) -> bool:
     """Tell whether such requests leave nothing at the router: no cursor, no transaction."""
     return (
         known.account is None and known.generic.autocommit is None
@@ -33,7 +33,7 @@ def may_relay(known: Precedent) -> bool:
     )
 
 
-def relay(router: Router, known: Precedent, connection: Connection) -> Answer:
+def relay(router: Router, known: RequestTemplate, connection: Connection) -> Answer:
     """Pass a request on; None when it has to take the road."""
     target = router.routing.known(known.db, known.target)
     if type(target) is not Target or target.is_foreign or target.moved or router.watches_requests:
@@ -49,7 +49,7 @@ def relay(router: Router, known: Precedent, connection: Connection) -> Answer:
 
 
 async def _passed_on(
-    router: Router, target: Target, known: Precedent, connection: Connection
+    router: Router, target: Target, known: RequestTemplate, connection: Connection
 ) -> bytes | None:
     message = Message(
         known.raw, known.request_id, 0, OP_MSG, 0, b"", decoded=known.body, routed=target.routed

@@ -250,7 +250,7 @@ COMMANDS = (
     Command(
         "checkMetadataConsistency", check_metadata,
         (Field("cursor", "object"), Field("checkIndexes", "safe bool")), target="any",
-        help="What is inconsistent in the catalogue.",
+        help="What is inconsistent in the catalog.",
     ),
     _config("cleanupReshardCollection", "See that a resharding has left nothing."),
     _config("clearJumboFlag", "Let a chunk be moved again."),

@@ -14,7 +14,7 @@ from psdb_base.values import Document
 from psdb_server.dispatch.replies import read_cursor
 from psdb_server.sessions.transactions import ENDING
 from psdb_wire.frames import BODY_AT
-from psdb_wire.pool import Lane
+from psdb_wire.pool import Priority
 
 _CONTROL: Final = ENDING | {
     "configureFailPoint", "connPoolStats", "currentOp", "endSessions", "fsync", "fsyncUnlock",
@@ -31,12 +31,12 @@ class Lanes:
     def __init__(self) -> None:
         self._waiting: dict[int, None] = {}
 
-    def of(self, body: Document) -> Lane:
+    def of(self, body: Document) -> Priority:
         """Return the lane of a command."""
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
-            return Lane.PATIENT if body[name] in self._waiting else Lane.ORDINARY
-        return Lane.CONTROL if name in _CONTROL or name.startswith("_") else Lane.ORDINARY
+            return Priority.LONG_POLL if body[name] in self._waiting else Priority.ORDINARY
+        return Priority.CONTROL if name in _CONTROL or name.startswith("_") else Priority.ORDINARY
 
     def note(self, body: Document, reply: bytes) -> None:
         """Take note of a cursor that a reply opens or ends."""

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 from psdb_router.catalog.routing_table import Target
 from psdb_router.servers.shards import LocalShard
-from psdb_router.transactions.sessions import Part, RoutedTransaction, with_token
-from psdb_server.dispatch.templates import Answer, Lane, Precedent
+from psdb_router.transactions.sessions import Participant, RoutedTransaction, with_token
+from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
 from psdb_wire.connection import Connection
 
 if TYPE_CHECKING:
     from psdb_router.server import Router
 
 
-def _going_on(router: Router, known: Precedent) -> RoutedTransaction | None:
+def _going_on(router: Router, known: RequestTemplate) -> RoutedTransaction | None:
     found = None if known.lsid is None else router.transactions.latest.get(known.lsid)
     if found is None or found.number != known.txn_number or found.refused is not None:
         return None
@@ -22,7 +22,7 @@ def _going_on(router: Router, known: Precedent) -> RoutedTransaction | None:
 
 
 def write(
-    router: Router, target: Target, lane: Lane, known: Precedent, connection: Connection
+    router: Router, target: Target, lane: FastPath, known: RequestTemplate, connection: Connection
 ) -> Answer:
     """Pass on a write that begins a transaction, or goes to a shard that has it."""
     lsid, number, latest = known.lsid, known.txn_number, router.transactions.latest
@@ -34,7 +34,7 @@ def write(
         if earlier is not None and (earlier.number >= number or not earlier.ended):
             return None
         transaction = RoutedTransaction(router, lsid.document, number, known.read_concern)
-        transaction.parts[target.channel] = Part(target.channel, target.shard)
+        transaction.parts[target.channel] = Participant(target.channel, target.shard)
     elif transaction is None or target.channel not in transaction.parts:
         return None
     reply = lane(known, connection)
@@ -46,7 +46,7 @@ def write(
     return bytes(with_token(reply, transaction))
 
 
-def commit(router: Router, known: Precedent, connection: Connection) -> Answer:
+def commit(router: Router, known: RequestTemplate, connection: Connection) -> Answer:
     """Pass on the commit of a transaction of one shard."""
     transaction = _going_on(router, known)
     if transaction is None or len(transaction.parts) != 1:

@@ -34,7 +34,7 @@ _OWN_FIELDS: Final = frozenset({
 })
 
 
-class Part:
+class Participant:
     """A transaction's part on one shard.
 
     Attributes:
@@ -83,7 +83,7 @@ class RoutedTransaction:
             self._read_concern.get("level") == "snapshot"
             and "atClusterTime" not in self._read_concern
         )
-        self.parts: dict[Shard, Part] = {}
+        self.parts: dict[Shard, Participant] = {}
         self.ended = self.are_reads_confirmed = False
         self.refused: MongoError | None = None
         if self._chooses_time:
@@ -97,7 +97,7 @@ class RoutedTransaction:
         """Send a message to a shard as a part of the transaction; return the reply."""
         part = self.parts.get(channel)
         if part is None:
-            part = Part(channel, self.router.routing.name_of(channel))
+            part = Participant(channel, self.router.routing.name_of(channel))
             self.parts[channel] = part
         body = message.decoded
         assert body is not None, "the router has decoded it"
@@ -132,7 +132,7 @@ class RoutedTransaction:
         self._choose_time()
         return True
 
-    def _message(self, message: Message, body: Document, part: Part) -> Message:
+    def _message(self, message: Message, body: Document, part: Participant) -> Message:
         """Return a message as the shard has to see it: the first one there begins the part."""
         if "autocommit" in body and "startTransaction" in body and not part.begun:
             if "atClusterTime" not in self._read_concern:
@@ -141,11 +141,11 @@ class RoutedTransaction:
             return message
         return remade(message, self._command(body, part))
 
-    def _command(self, command: Document, part: Part) -> Document:
+    def _command(self, command: Document, part: Participant) -> Document:
         own = {name: value for name, value in command.items() if name not in _OWN_FIELDS}
         return {**own, **self.fields(part)}
 
-    def fields(self, part: Part | None = None) -> Document:
+    def fields(self, part: Participant | None = None) -> Document:
         """Return what makes a command a part of it; for a shard that knows it, or one that does."""
         fields: Document = {
             "lsid": self._session, "txnNumber": Int64(self.number), "autocommit": False,
@@ -160,7 +160,7 @@ class RoutedTransaction:
         return fields
 
     @property
-    def written(self) -> list[Part]:
+    def written(self) -> list[Participant]:
         """The parts that have written; the first one's shard knows how the transaction ends."""
         return [part for part in self.parts.values() if part.writes and part.begun]
 
@@ -284,7 +284,7 @@ def aborted(transaction: RoutedTransaction) -> MongoError:
 async def abort_parts(transaction: RoutedTransaction) -> bool:
     """End all parts of a transaction; False when a shard has not said so, and time does it."""
 
-    async def end(part: Part) -> bool:
+    async def end(part: Participant) -> bool:
         try:
             await part.channel.command("admin", {"abortTransaction": 1, **transaction.fields()})
         except MongoError as error:

@@ -2,7 +2,7 @@
 
 A statement goes to the shard that owns its key. Ordered statements go in runs of neighbours for
 one shard; unordered ones to all shards at once. A shard that finds the routing stale has not
-executed the statement: it goes out again after a look at the catalogue, with its number and its
+executed the statement: it goes out again after a look at the catalog, with its number and its
 statement id unchanged.
 
 An update or delete of many goes to every shard that may hold matches. Each shard's part is about

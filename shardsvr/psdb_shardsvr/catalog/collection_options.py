@@ -35,7 +35,7 @@ _KEPT: Final = (
 
 
 def checked_options(request: Request) -> Document:
-    """Return what the catalogue keeps of the options of `create`.
+    """Return what the catalog keeps of the options of `create`.
 
     Raises:
         MongoError: 72, 2, 14 and others for options that do not exist or do not go together.

@@ -166,7 +166,7 @@ def made_inside(op: Operation, db: str, name: str) -> Collection:
 async def ready(
     member: Member, db: str, name: str, op: Operation | None = None
 ) -> Collection | None:
-    """Return an existing collection when no catalogue change holds it, None without one."""
+    """Return an existing collection when no catalog change holds it, None without one."""
     while True:
         collection = (
             member.engine.collection(db, name) if op is None else member.collection(op, db, name)
@@ -177,7 +177,7 @@ async def ready(
 
 
 async def _until_free(member: Member, collection: Collection, op: Operation | None) -> None:
-    """Wait for a change of the catalogue that has a collection; a transaction not for long.
+    """Wait for a change of the catalog that has a collection; a transaction not for long.
 
     Raises:
         MongoError: 24 for a transaction after `maxTransactionLockRequestTimeoutMillis`.
@@ -201,7 +201,7 @@ async def _until_free(member: Member, collection: Collection, op: Operation | No
 
 def check_database_case(member: Member, db: str) -> None:
     """Raise 13297 when there is a database whose name differs in case only."""
-    if db in member.engine.catalogue.by_name:
+    if db in member.engine.catalog.by_name:
         return
     lowered = db.lower()
     for known in member.engine.databases():
@@ -218,7 +218,7 @@ async def create_collection(member: Member, db: str, name: str, options: Documen
 
     Raises MongoError 48 when the name is taken.
     """
-    made = await member.catalogue(member.engine.create_collection(db, name, options))
+    made = await member.catalog(member.engine.create_collection(db, name, options))
     if made.is_timeseries:
         from psdb_shardsvr.catalog.timeseries import first_index
         from psdb_store.indexes import specifications
@@ -227,7 +227,7 @@ async def create_collection(member: Member, db: str, name: str, options: Documen
         if spec is not None:
             spec = specifications.check(spec, options.get("collation"))
             try:
-                await member.catalogue(member.engine.create_index(made, spec))
+                await member.catalog(member.engine.create_index(made, spec))
             except MongoError:
                 if not made.dropped:
                     raise  # else it was there, and somebody has dropped it since
@@ -237,7 +237,7 @@ async def create_collection(member: Member, db: str, name: str, options: Documen
 async def create_quietly(member: Member, db: str, name: str, options: Document) -> None:
     """Create a collection; another client may have been first."""
     try:
-        await member.catalogue(member.engine.create_collection(db, name, options))
+        await member.catalog(member.engine.create_collection(db, name, options))
     except MongoError as error:
         if error.code != Code.NAMESPACE_EXISTS:
             raise
@@ -285,6 +285,6 @@ def is_spread(member: Member, db: str, name: str, depth: int = 0) -> bool:
 
 
 def full_collation(member: Member, spec: Document) -> Document:
-    """Return a collation with all its fields, as the catalogue keeps and shows it."""
+    """Return a collation with all its fields, as the catalog keeps and shows it."""
     collation: Any = member.context(spec).collation
     return {"locale": "simple"} if collation is None else collation.document()

@@ -44,7 +44,7 @@ class Settings:
     @property
     def any_set(self) -> bool:
         """Whether any setting was ever made that commands have to look up; mostly none was."""
-        found = self._member.engine.catalogue.by_name.get("config", _NO_COLLECTIONS)
+        found = self._member.engine.catalog.by_name.get("config", _NO_COLLECTIONS)
         return CONCERNS[0] in found or PARAMETERS in found or WRITE_BLOCK[0] in found
 
     def get(self, place: tuple[str, str]) -> Document:

@@ -44,7 +44,7 @@ class Change:
         effect: What the log says of it.
         ends: The namespaces whose own streams end with it.
         is_expanded: Only streams with `showExpandedEvents` show it.
-        key: Names the document, None for a change of the catalogue.
+        key: Names the document, None for a change of the catalog.
 
     """
 
@@ -159,7 +159,7 @@ def _ids(entry: LogEntry) -> Iterator[int]:
 
 
 def _described(kind: str, details: Document) -> Document:
-    """Return the fields that tell of a change of the catalogue."""
+    """Return the fields that tell of a change of the catalog."""
     beside = ("nsType", "stateBeforeChange")
     shown = {name: value for name, value in details.items() if name not in beside}
     described: Document = {"operationDescription": shown} if kind != "drop" else {}
@@ -182,7 +182,7 @@ def changes_of(entry: LogEntry) -> list[Change]:
         if effect.by in _MOVES or effect.ns.partition(".")[0] in _INTERNAL:
             continue
         change = (
-            _of_catalogue(entry, effects, at, place) if effect.op == "c"
+            _of_catalog(entry, effects, at, place) if effect.op == "c"
             else _of_document(entry, effect, place)
         )
         if change is not None:
@@ -229,9 +229,9 @@ def _of_shard_key(entry: LogEntry, effect: Effect, place: int) -> Change:
 _KINDS: Final = {"d": "delete", "i": "insert", "u": "update"}
 
 
-def _of_catalogue(entry: LogEntry, effects: list[Effect], at: int, place: int) -> Change | None:
+def _of_catalog(entry: LogEntry, effects: list[Effect], at: int, place: int) -> Change | None:
     change: Any = effects[at].document
-    make = _CATALOGUE.get(next(iter(change)))
+    make = _CATALOG.get(next(iter(change)))
     return None if make is None else make(entry, effects, at, place, change)
 
 
@@ -369,7 +369,7 @@ def _changed(before: Document, after: Document) -> Document:
 
 
 _Make = Callable[[LogEntry, list[Effect], int, int, Document], Change | None]
-_CATALOGUE: Final[dict[str, _Make]] = {
+_CATALOG: Final[dict[str, _Make]] = {
     "collMod": _modified, "create": _created, "createIndexes": _indexed, "drop": _dropped,
     "dropDatabase": _database_dropped, "dropIndexes": _index_dropped, "renameCollection": _renamed,
 }

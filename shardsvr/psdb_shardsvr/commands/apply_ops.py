@@ -96,7 +96,7 @@ def _located(request: Request, operation: Document) -> Document:
     uuid = operation.get("ui")
     if uuid is None or operation["op"] == "c":
         return operation
-    collection = member_of(request).engine.catalogue.by_uuid.get(bytes(uuid))
+    collection = member_of(request).engine.catalog.by_uuid.get(bytes(uuid))
     if collection is None:
         raise MongoError(
             Code.UNKNOWN_ERROR, "applyOps had one or more errors applying ops"
@@ -219,7 +219,7 @@ def _apply_to_array(old: list[Any], delta: Document) -> list[Any]:
     return new
 
 
-# -- changes of the catalogue ----------------------------------------------------------------------
+# -- changes of the catalog ----------------------------------------------------------------------
 
 
 async def _command(request: Request, operation: Document) -> None:

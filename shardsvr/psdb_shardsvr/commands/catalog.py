@@ -139,7 +139,7 @@ async def drop(request: Request) -> Reply:
     if not collection.is_view:
         reply["nIndexesWas"] = len(collection.indexes)
     try:
-        await member.catalogue(member.engine.drop_collection(collection), request.op)
+        await member.catalog(member.engine.drop_collection(collection), request.op)
     except MongoError as error:
         if error.code == Code.NAMESPACE_NOT_FOUND:
             return {}  # others have dropped or renamed it meanwhile
@@ -159,7 +159,7 @@ async def drop_database(request: Request) -> Reply:
     member = member_of(request)
     if request.db in member.engine.databases():
         collections = member.engine.collections(request.db)
-        await member.catalogue(member.engine.drop_database(request.db), request.op)
+        await member.catalog(member.engine.drop_database(request.db), request.op)
         for collection in collections:
             await member.cursors.fail(collection.ns, dropped(collection))
         member.profiler.forget(request.db)
@@ -231,7 +231,7 @@ async def rename_collection(request: Request) -> Reply:
     change = member.engine.rename_collection(
         collection, to_db, to_name, drop_target=drop_target
     )
-    await member.catalogue(change, request.op)
+    await member.catalog(change, request.op)
     source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
     await member.cursors.fail(source, MongoError(
         Code.QUERY_PLAN_KILLED,
@@ -275,7 +275,7 @@ async def coll_mod(request: Request) -> Reply:
         if "viewOn" in options:
             _check_view(request, options)
         changed = member.engine.set_options(collection, options, asked)
-        if await member.catalogue(changed, request.op):
+        if await member.catalog(changed, request.op):
             return reply
 
 

@@ -19,8 +19,8 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.maintenance.profiler import PROFILE
-from psdb_store.engine import View
 from psdb_store.records.collection import Collection
+from psdb_store.records.read_view import ReadView
 
 _OF_ONE_MEMBER: Final = (PROFILE,)
 """Collections that each member has for itself; they are no part of the replicated data."""
@@ -30,7 +30,7 @@ def _new_digest() -> Any:
     return hashlib.md5(usedforsecurity=False)
 
 
-async def _digest_of(op: Operation, view: View, c: Collection) -> str:
+async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
     """Digest a collection's documents as the view sees them."""
     found: list[tuple[bytes, bytes]] = []
     after: int | None = None

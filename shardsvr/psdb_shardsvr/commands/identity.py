@@ -39,10 +39,10 @@ async def set_identity(request: Request) -> Reply:
 
 
 async def may_leave(request: Request) -> Reply:
-    """Tell whether no migration or change of the catalogue is still to be brought to an end."""
+    """Tell whether no migration or change of the catalog is still to be brought to an end."""
     state = member_of(request).sharding
     busy = state.donating is not None or state.incoming or state.records.all(documents.COORDINATORS)
-    filled = any(one.name.startswith(PREFIX) for one in state.member.engine.catalogue.all())
+    filled = any(one.name.startswith(PREFIX) for one in state.member.engine.catalog.all())
     return {"mayLeave": not busy and not filled}
 
 
@@ -57,7 +57,7 @@ async def clear_identity(request: Request) -> Reply:
         part = member.engine.collection(db, name)
         own = member.sharding.ownership(row["_id"])
         if part is not None and own is not None and not own.ranges:
-            await member.catalogue(member.engine.drop_collection(part, "migration"))
+            await member.catalog(member.engine.drop_collection(part, "migration"))
     collection = await collection_for_write(member, "admin", COLLECTION)
     with member.engine.unit() as unit:
         unit.remove(collection, IDENTITY)

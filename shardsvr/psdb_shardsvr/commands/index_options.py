@@ -55,11 +55,11 @@ async def modify_index(request: Request, collection: Collection, change: Documen
         return {}
     reply, changes = _told(index, wanted)
     if changes:
-        await member.catalogue(
+        await member.catalog(
             member.engine.set_index_options(collection, index.name, changes), request.op
         )
     else:  # as in MongoDB, where somebody has asked for what is so already, the log says so
-        await member.catalogue(
+        await member.catalog(
             member.engine.set_options(collection, collection.options, {}), request.op
         )
     return reply

@@ -122,10 +122,10 @@ async def _create_in(request: Request, collection: Collection, *, existed: bool)
                 continue
             note = _progress(request, number, len(checked))
             build = member.engine.create_index(collection, spec, note, waiting)
-            made.append(await member.catalogue(build, request.op, works=True))
+            made.append(await member.catalog(build, request.op, works=True))
     except MongoError:
         for index in made:  # a command builds all of its indexes or none
-            await member.catalogue(member.engine.take_back_index(collection, index))
+            await member.catalog(member.engine.rollback_index(collection, index))
         raise
     hidden = int(collection.is_clustered)  # the clustered one is no index beside the documents
     reply: Document = {
@@ -228,7 +228,7 @@ async def drop_indexes(request: Request) -> Reply:
         # The end of a build may have taken others of its command along.
         if name in collection.indexes or name in collection.building:
             try:
-                await member.catalogue(member.engine.drop_index(collection, name), request.op)
+                await member.catalog(member.engine.drop_index(collection, name), request.op)
             except MongoError as error:
                 if target != "*" or error.code != Code.INDEX_NOT_FOUND:
                     raise
@@ -323,19 +323,19 @@ def describe_index(index: Index) -> Document:
     return {"v": spec.pop("v", 2), "key": spec.pop("key"), "name": spec.pop("name"), **spec}
 
 
-async def take_back_indexes(request: Request) -> Reply:
+async def rollback_indexes(request: Request) -> Reply:
     """Drop what was built here for a command that failed on another shard."""
     member, collection = member_of(request), find_collection(request)
     if collection is not None:
         for index in [collection.indexes.get(name) for name in request.args["indexes"]]:
             if index is not None:
-                await member.catalogue(member.engine.take_back_index(collection, index))
+                await member.catalog(member.engine.rollback_index(collection, index))
     return {}
 
 
 COMMANDS = (
     Command(
-        "_shardsvrTakeBackIndexes", take_back_indexes, (Field("indexes", "array", required=True),),
+        "_shardsvrTakeBackIndexes", rollback_indexes, (Field("indexes", "array", required=True),),
         target="string", writes=True, help="Internal: drop indexes that another shard refused.",
     ),
     Command(

@@ -63,7 +63,7 @@ async def top(request: Request) -> Reply:
     """Return how often and how long each collection was used, in microseconds."""
     member = member_of(request)
     totals: Document = {"note": "all times in microseconds"}
-    for collection in sorted(member.engine.catalogue.all(), key=lambda one: one.ns):
+    for collection in sorted(member.engine.catalog.all(), key=lambda one: one.ns):
         if collection.usage is not None:
             totals[collection.ns] = collection.usage.top()
     return {"totals": totals}

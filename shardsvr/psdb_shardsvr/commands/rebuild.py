@@ -132,13 +132,13 @@ async def _fill_capped(
     member = member_of(request)
     if "collation" in source.options:
         options["collation"] = source.options["collation"]
-    made = await member.catalogue(
+    made = await member.catalog(
         member.engine.create_collection(source.db, name, options)
     )
     try:
         await _copy(request, source, made)
     except BaseException:
-        await member.catalogue(member.engine.drop_collection(made))
+        await member.catalog(member.engine.drop_collection(made))
         raise
     return made
 
@@ -156,7 +156,7 @@ async def convert_to_capped(request: Request) -> Reply:
         made = await _fill_capped(
             request, source, f"tmp.convertToCapped.{member.world.random.uuid().hex()}", options
         )
-        await member.catalogue(
+        await member.catalog(
             member.engine.rename_collection(made, request.db, name, drop_target=True)
         )
     finally:

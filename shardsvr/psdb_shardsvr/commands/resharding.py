@@ -25,7 +25,7 @@ _KEYS_BYTES_MAX: Final = 4 * 2**20
 
 def _collection(request: Request) -> Collection:
     args = request.args
-    found = member_of(request).engine.catalogue.by_uuid.get(bytes(args["uuid"]))
+    found = member_of(request).engine.catalog.by_uuid.get(bytes(args["uuid"]))
     if found is None or found.ns != args["ns"]:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"{args['ns']} was dropped or renamed meanwhile")
     return found
@@ -74,7 +74,7 @@ def _step(step: Callable[[ShardingState, Document], Coroutine[Any, Any, None]]) 
     async def run(request: Request) -> Reply:
         # Carried through: who sends it again must not find it half done.
         member = member_of(request)
-        await member.catalogue(step(member.sharding, request.args))
+        await member.catalog(step(member.sharding, request.args))
         return {}
 
     return run

@@ -80,16 +80,16 @@ async def receive_end(request: Request) -> Reply:
 
 
 async def block(request: Request) -> Reply:
-    """Close the section of a collection or database for a change of the catalogue."""
+    """Close the section of a collection or database for a change of the catalog."""
     args = request.args
     await participant_block.close(member_of(request).sharding, args["id"], args["ns"])
     return {}
 
 
 async def unblock(request: Request) -> Reply:
-    """Take over the outcome of a change of the catalogue, and open the section."""
+    """Take over the outcome of a change of the catalog, and open the section."""
     args, member = request.args, member_of(request)
-    await member.catalogue(participant_block.open_again(member.sharding, args["id"], args["ns"]))
+    await member.catalog(participant_block.open_again(member.sharding, args["id"], args["ns"]))
     return {}
 
 
@@ -148,7 +148,7 @@ async def drop_part(request: Request) -> Reply:
     if collection is not None and (uuid is None or bytes(collection.uuid) == bytes(uuid)):
         # Of all parts' drops change streams show one, that on the primary shard.
         by = "" if await state.is_primary_shard(db) else "migration"
-        await member.catalogue(member.engine.drop_collection(collection, by))
+        await member.catalog(member.engine.drop_collection(collection, by))
         await member.cursors.fail(ns, dropped(collection))
     await state.records.write(
         remove=[
@@ -175,7 +175,7 @@ async def drop_database_part(request: Request) -> Reply:
     section.busy += 1
     try:
         by = "" if await state.is_primary_shard(db) else "migration"
-        await member.catalogue(member.engine.drop_database(db, found, by))
+        await member.catalog(member.engine.drop_database(db, found, by))
         for collection in found:
             await member.cursors.fail(collection.ns, dropped(collection))
         member.profiler.forget(db)
@@ -196,8 +196,8 @@ async def pass_time(request: Request) -> Reply:
 
 async def describe_part(request: Request) -> Reply:
     """Tell of a collection what sharding it needs: options, indexes, size."""
-    if request.args.get("settled"):  # changes of the catalogue that have begun are waited for
-        async with member_of(request).engine.catalogue_lock:
+    if request.args.get("settled"):  # changes of the catalog that have begun are waited for
+        async with member_of(request).engine.catalog_lock:
             pass
     collection = _collection(request, required=False)
     if collection is None:

@@ -26,7 +26,7 @@ async def commit(request: Request) -> Reply:
     if transaction is not None:
         work, name, session = transaction.work, request.command.name, session_of(request)
         if work.made:
-            await member_of(request).catalogue(work.commit_with_collections(name, *session))
+            await member_of(request).catalog(work.commit_with_collections(name, *session))
         else:
             work.commit(name, *session)
     return {}
@@ -87,7 +87,7 @@ async def prepare(request: Request) -> Reply:
         if transaction is None:
             raise committed(session_of(request)[1])
         work = transaction.work.prepare("commitTransaction", *session_of(request))
-        known = await (member_of(request).catalogue(work) if transaction.work.made else work)
+        known = await (member_of(request).catalog(work) if transaction.work.made else work)
     return {"prepareTimestamp": time_of(known.at)}
 
 

@@ -6,7 +6,7 @@ which it came, through the same write unit as on the road, and its answer waits 
 The answer leaves as soon as it may; what is left to note is noted in the same turn, before any
 other request is looked at.
 
-Invariant: catalogue, settings and ownership change by entries of the log only, and lanes write
+Invariant: catalog, settings and ownership change by entries of the log only, and lanes write
 none such. So what a lane has found of them holds for an *era*: until somebody else has written.
 """
 
@@ -19,7 +19,7 @@ from psdb_base.shard_versions import Routed
 from psdb_server.dispatch.error_labels import labelled
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements, success
-from psdb_server.dispatch.templates import Answer, Precedent
+from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.writes import replicated
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
 
-class Era:
+class MetadataEpoch:
     """The stretch at the log's end that only lanes have written.
 
     Attributes:
@@ -52,11 +52,11 @@ class Era:
         """Begin the next one."""
         state = engine.state
         self.number += 1
-        pending = state.catalogue_index > state.versions.commit_index or len(state.prepared)
+        pending = state.catalog_index > state.versions.commit_index or len(state.prepared)
         self.end = None if pending else engine.journal.end
 
 
-class ExpressLane:
+class FastPathCommand:
     """Answers the requests of one precedent.
 
     It does not keep its collection: an idle connection would keep one that was dropped.
@@ -75,7 +75,7 @@ class ExpressLane:
     is_statement: ClassVar[bool] = False
     serves_sharded: ClassVar[bool] = False
 
-    def __init__(self, member: Member, known: Precedent, routed: Routed | None) -> None:
+    def __init__(self, member: Member, known: RequestTemplate, routed: Routed | None) -> None:
         self.member = member
         self.is_unsharded = False
         self.ownership: Ownership | None = None
@@ -87,11 +87,11 @@ class ExpressLane:
         self._era = -1
         self._sent = b""
 
-    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Return the elements of the reply. With None, or an error, nothing has changed."""
         raise NotImplementedError
 
-    def answer(self, known: Precedent, connection: Connection) -> Answer:
+    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
         """Answer a request; None when it has to take the road."""
         member = self.member
         engine, era, replica_set, lsid = member.engine, member.era, member.replica_set, known.lsid
@@ -113,7 +113,7 @@ class ExpressLane:
             return None
         if self.writes and not self._may_write(known):
             return None
-        collection, started = engine.catalogue.by_name[known.db][known.target], self._now()
+        collection, started = engine.catalog.by_name[known.db][known.target], self._now()
         if self.writes:
             journal.hold(connection.id)
         try:
@@ -139,12 +139,12 @@ class ExpressLane:
         self._count(known, connection, collection, started, reply)
         return SENT if known.generic.autocommit is None else reply
 
-    def acknowledge(self, known: Precedent, elements: bytes, at: int) -> None:
+    def acknowledge(self, known: RequestTemplate, elements: bytes, at: int) -> None:
         """Answer a write whose entry, of this time, is committed; it takes effect in this turn."""
         self._sent = success(known.request_id, elements, at, at, self.member.proofs.prove(at))
         known.send(self._sent)
 
-    def _admit(self, known: Precedent) -> bool:
+    def _admit(self, known: RequestTemplate) -> bool:
         """Ask what holds for an era."""
         member, routed = self.member, self._routed
         collection = member.engine.collection(known.db, known.target)
@@ -161,7 +161,7 @@ class ExpressLane:
         self._era = member.era.number
         return True
 
-    def _may_write(self, known: Precedent) -> bool:
+    def _may_write(self, known: RequestTemplate) -> bool:
         """Tell whether a write has nothing to wait for, and is not sent again."""
         member, lsid, number = self.member, known.lsid, known.txn_number
         engine = member.engine
@@ -182,7 +182,7 @@ class ExpressLane:
         return True
 
     def _count(
-        self, known: Precedent, connection: Connection, collection: Collection | None,
+        self, known: RequestTemplate, connection: Connection, collection: Collection | None,
         started: float, reply: bytes,
     ) -> None:
         """Keep the books that `Node.finish` keeps, for the member and a router before it."""
@@ -210,7 +210,7 @@ class ExpressLane:
             member.log_if_slow(op, micros, reply[BODY_AT:], None)
 
     async def _when_committed(
-        self, known: Precedent, connection: Connection, elements: bytes, term: int
+        self, known: RequestTemplate, connection: Connection, elements: bytes, term: int
     ) -> bytes | None:
         member = self.member
         op = member.operations.show(connection, known.name, known.db)
@@ -233,7 +233,7 @@ class ExpressLane:
         self._count(known, connection, collection, op.started, reply or b"")
         return reply
 
-    def _failure(self, known: Precedent, error: MongoError) -> bytes | None:
+    def _failure(self, known: RequestTemplate, error: MongoError) -> bytes | None:
         self.member.operations.counters.failed[known.name] += 1
         message = Message(b"", known.request_id, 0, OP_MSG, 0, b"")
         return self.member.error_message(labelled(error, known.body), message)

@@ -16,8 +16,8 @@ from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, compile_update
 from psdb_server.dispatch.replies import close_body, document_elements
-from psdb_server.dispatch.templates import Lane, Precedent
-from psdb_shardsvr.fast_path.base import ExpressLane
+from psdb_server.dispatch.templates import FastPath, RequestTemplate
+from psdb_shardsvr.fast_path.base import FastPathCommand
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
 from psdb_shardsvr.writes import documents
 from psdb_store.log.entry import SessionPart
@@ -41,13 +41,13 @@ _ID_AT: Final = len(_BY_INT)
 _CURSOR: Final = struct.Struct("<8si12si3s")
 
 
-def _fields(known: Precedent) -> Document:
+def _fields(known: RequestTemplate) -> Document:
     """Return the fields that vary; none when they are others than the precedent's."""
     fields = bson_codec.decode(close_body(known.elements))
     return fields if tuple(fields) == known.varying else {}
 
 
-def _session(known: Precedent, result: bytes) -> SessionPart | None:
+def _session(known: RequestTemplate, result: bytes) -> SessionPart | None:
     """Return what makes a write of one statement retryable."""
     if known.lsid is None or known.txn_number is None:
         return None
@@ -60,18 +60,18 @@ def _record(collection: Collection, spec: Any) -> Record | None:
     return collection.by_id(order.key(spec["_id"]))
 
 
-class Find(ExpressLane):
+class Find(FastPathCommand):
     """`find` of a document that is there."""
 
     counted = "returned"
     writes = False
     serves_sharded = True
 
-    def __init__(self, member: Member, known: Precedent, routed: Routed | None) -> None:
+    def __init__(self, member: Member, known: RequestTemplate, routed: Routed | None) -> None:
         super().__init__(member, known, routed)
         self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": known.ns})
 
-    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Look it up; the commonest keys are taken from the bytes."""
         kind, value = known.elements[:_ID_AT], known.elements[_ID_AT:]
         if kind == _BY_OBJECT_ID and value[12:] == b"\0":
@@ -90,14 +90,14 @@ class Find(ExpressLane):
         ) + raw + end
 
 
-class Insert(ExpressLane):
+class Insert(FastPathCommand):
     """`insert` of one document."""
 
     counted = "inserted"
     looks_up = False
     is_statement = True
 
-    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Insert it."""
         raw = known.statement or known.only_element()
         if raw is None:
@@ -122,14 +122,14 @@ class Insert(ExpressLane):
         return _INSERTED
 
 
-class UpdateOne(ExpressLane):
+class UpdateOne(FastPathCommand):
     """`update` of one document that is there, and is changed."""
 
     counted = "updated"
     is_statement = True
     _latest: tuple[bytes, Update] | None = None
 
-    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Change it."""
         raw = known.statement or known.only_element()
         one = {} if raw is None else bson_codec.decode(raw)
@@ -140,7 +140,7 @@ class UpdateOne(ExpressLane):
         return self.modify(collection, known, one.get("q"), one.get("u"))
 
     def modify(
-        self, collection: Collection, known: Precedent, query: Any, spec: Any, *,
+        self, collection: Collection, known: RequestTemplate, query: Any, spec: Any, *,
         wants_new: bool = False,
     ) -> bytes | None:
         """Change a document; return the elements of the reply, None where nothing changes."""
@@ -178,7 +178,7 @@ class FindAndModify(UpdateOne):
 
     is_statement = False
 
-    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Change it, and return it."""
         fields = _fields(known)
         wants_new = fields.get("new", False)
@@ -188,16 +188,16 @@ class FindAndModify(UpdateOne):
         return self.modify(collection, known, query, spec, wants_new=wants_new)
 
 
-_LANES: Final[dict[str, type[ExpressLane]]] = {
+_LANES: Final[dict[str, type[FastPathCommand]]] = {
     "find": Find, "findAndModify": FindAndModify, "insert": Insert, "update": UpdateOne,
 }
-_IN_TRANSACTIONS: Final[dict[str, type[ExpressLane]]] = {
+_IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
     "_shardsvrDecideTransaction": Decide, "_shardsvrPrepareTransaction": Prepare,
     "commitTransaction": Commit, "insert": StagedInsert,
 }
 
 
-def open_lane(member: Member, known: Precedent, routed: Routed | None) -> Lane | None:
+def open_fast_path(member: Member, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
     """Return the lane of a precedent; there is none to the server's own collections."""
     if known.db in ("admin", "config", "local") and known.name in _LANES:
         return None

@@ -8,8 +8,8 @@ from __future__ import annotations
 from psdb_base.errors import MongoError
 from psdb_base.session_id import SessionId
 from psdb_server.dispatch.replies import document_elements
-from psdb_server.dispatch.templates import Answer, Precedent
-from psdb_shardsvr.fast_path.base import ExpressLane
+from psdb_server.dispatch.templates import Answer, RequestTemplate
+from psdb_shardsvr.fast_path.base import FastPathCommand
 from psdb_shardsvr.transactions.sessions import SessionTransaction
 from psdb_shardsvr.writes import documents
 from psdb_store.records.collection import Collection
@@ -21,7 +21,7 @@ _ONE = document_elements({"n": 1})
 _COMMIT_TIME = b"\x11commitTimestamp\0"
 
 
-def _open(lane: ExpressLane, lsid: SessionId, number: int) -> SessionTransaction | None:
+def _open(lane: FastPathCommand, lsid: SessionId, number: int) -> SessionTransaction | None:
     """Return a session's transaction if it has this number, goes on, and made no collection."""
     found = lane.member.transactions.latest.get(lsid)
     if found is None or found.number != number or not found.is_open or found.work.made:
@@ -29,21 +29,21 @@ def _open(lane: ExpressLane, lsid: SessionId, number: int) -> SessionTransaction
     return found
 
 
-class StagedInsert(ExpressLane):
+class StagedInsert(FastPathCommand):
     """`insert` of one document in a transaction, which it may begin. Nothing is logged."""
 
     counted = "inserted"
     writes = looks_up = False
     is_statement = serves_sharded = True
 
-    def answer(self, known: Precedent, connection: Connection) -> Answer:
+    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
         """Answer a request; None when it has to take the road."""
         reply = super().answer(known, connection)
         if reply is not None and known.lsid is not None:
             self.member.transactions.latest[known.lsid].connection = connection
         return reply
 
-    def execute(self, collection: Collection, known: Precedent) -> bytes | None:
+    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Stage it, where nothing can stand against it."""
         member, lsid, number, raw = self.member, known.lsid, known.txn_number, known.statement
         if lsid is None or number is None or lsid in member.steps.turns or member.era.end is None:
@@ -68,21 +68,21 @@ class StagedInsert(ExpressLane):
         try:
             begun.work.insert(collection, raw, document)
         except MongoError:
-            transactions.take_back(begun, earlier)
+            transactions.rollback(begun, earlier)
             raise
         return _ONE
 
 
-class Ending(ExpressLane):
+class Ending(FastPathCommand):
     """What ends a transaction, or a phase of it, and has nothing to wait for before."""
 
     looks_up = False
 
-    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:
+    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
         """Return the elements of the reply. With None nothing has changed; an error is final."""
         raise NotImplementedError
 
-    def answer(self, known: Precedent, connection: Connection) -> Answer:
+    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
         """Answer a request; None when it has to take the road."""
         member, lsid, number = self.member, known.lsid, known.txn_number
         engine, replica_set = member.engine, member.replica_set
@@ -114,7 +114,7 @@ class Ending(ExpressLane):
 class Commit(Ending):
     """`commitTransaction`."""
 
-    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
+    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
         """Commit it."""
         transaction = _open(self, lsid, number)
         if transaction is None or self.member.transactions.active(lsid) != number:
@@ -126,7 +126,7 @@ class Commit(Ending):
 class Prepare(Ending):
     """A participant's vote."""
 
-    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
+    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
         """Prepare it."""
         transaction = _open(self, lsid, number)
         if transaction is None or self.member.transactions.active(lsid) != number:
@@ -138,7 +138,7 @@ class Prepare(Ending):
 class Decide(Ending):
     """A coordinator's decision to commit."""
 
-    def end(self, known: Precedent, lsid: SessionId, number: int) -> bytes | None:
+    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
         """Commit what is prepared."""
         engine = self.member.engine
         prepared = engine.state.prepared.get(lsid, number)

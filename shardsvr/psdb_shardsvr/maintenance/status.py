@@ -25,7 +25,7 @@ def sections(member: Member) -> Document:
     major, minor = compatibility.version_of(member).split(".")
     return {
         **({} if member.replica_set is None else {"repl": _repl(member)}),
-        "catalogStats": _catalogue(member.engine.catalogue.all()),
+        "catalogStats": _catalog(member.engine.catalog.all()),
         "featureCompatibilityVersion": {
             "major": int(major), "minor": int(minor), "transitioning": 0,
         },
@@ -52,7 +52,7 @@ def _repl(member: Member) -> Document:
     return {"topologyVersion": member.topology_version(), **member.describe_role(_PRIMARY)}
 
 
-def _catalogue(collections: list[Collection]) -> Document:
+def _catalog(collections: list[Collection]) -> Document:
     """Count the collections of users by kind, and those of the server."""
     internal = [c for c in collections if c.db in _INTERNAL or c.name.startswith("system.")]
     inside = {id(c) for c in internal}

@@ -36,7 +36,7 @@ from psdb_shardsvr.writes import documents
 from psdb_store.indexes.index import IdIndex
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
@@ -78,17 +78,17 @@ async def out(ports: Ports, target: OutTarget, batches: AsyncIterator[Batch]) ->
         if old is not None:
             for index in list(old.indexes.values()):
                 if index.name not in made.indexes:
-                    await member.catalogue(member.engine.create_index(made, index.spec))
+                    await member.catalog(member.engine.create_index(made, index.spec))
         async for batch in batches:
             await _fill(ports, made, batch, env)
-        await member.catalogue(
+        await member.catalog(
             member.engine.rename_collection(
                 made, target.database, target.collection, drop_target=True
             )
         )
     except BaseException:
         if member.engine.collection(target.database, name) is made:
-            await member.catalogue(member.engine.drop_collection(made))
+            await member.catalog(member.engine.drop_collection(made))
         raise
 
 
@@ -197,7 +197,7 @@ class _Merge:
         try:
             if self.run(collection):
                 return True
-        except ClaimedError as claimed:
+        except IntentConflictError as claimed:
             await ended(op, claimed)
             return False
         assert self._outcomes is not None

@@ -457,7 +457,7 @@ def _plan_cache_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Bat
     return [{**row, **place} for row in describe_cache(collection)]
 
 
-def _cluster_catalogue(ports: Ports, spec: Any, database: str, _name: str | None) -> Batch:
+def _cluster_catalog(ports: Ports, spec: Any, database: str, _name: str | None) -> Batch:
     from psdb_shardsvr.commands.catalog import describe_collection
 
     engine = ports.member.engine
@@ -499,7 +499,7 @@ _SOURCES = {
     "$currentOp": _current_op,
     "$indexStats": _index_stats,
     "$listSampledQueries": _none_yet,
-    "$listClusterCatalog": _cluster_catalogue,
+    "$listClusterCatalog": _cluster_catalog,
     "$listLocalSessions": _local_sessions,
     "$listSessions": _local_sessions,
     "$planCacheStats": _plan_cache_stats,

@@ -50,7 +50,7 @@ class Execution:
         `done` is still False. Every record is the latest version and matches.
         """
         if self.failed is not None:
-            raise self.failed.anew()
+            raise self.failed.copy()
         if self._guard is not None:
             self._guard.verify()
         batch = self._from_buffer(count) if self._buffer else []

@@ -1,6 +1,6 @@
 """`local.oplog.rs` and `local.system.replset`: what other tools read of a replica set.
 
-The oplog is the log. Its collection in the catalogue is empty: whoever reads it reads the log's
+The oplog is the log. Its collection in the catalog is empty: whoever reads it reads the log's
 entries, as far back as there are any (`psdb_shardsvr.reads.oplog`).
 """
 
@@ -22,7 +22,7 @@ VIRTUAL: Final = (OPLOG, CONFIG)
 
 
 class LocalCollections:
-    """The collections of `local` that replication shows; in the engine's catalogue, unsaved."""
+    """The collections of `local` that replication shows; in the engine's catalog, unsaved."""
 
     def __init__(self, replica_set: ReplicaSet) -> None:
         self._set = replica_set
@@ -30,7 +30,7 @@ class LocalCollections:
         self._config: Collection | None = None
 
     def show(self) -> None:
-        """Enter the collections into the catalogue: the member belongs to a set now."""
+        """Enter the collections into the catalog: the member belongs to a set now."""
         if self._oplog is not None:
             return
         engine = self._set.member.engine
@@ -40,7 +40,7 @@ class LocalCollections:
         self._config = Collection("local", CONFIG, random.uuid(), {})
         for c in (self._oplog, self._config):
             c.virtual = True
-            engine.catalogue.add(c)
+            engine.catalog.add(c)
 
     def take_config(self, document: Document) -> None:
         """Have `local.system.replset` hold this configuration."""

@@ -122,11 +122,11 @@ def _delta(delta: Document) -> Document:
     return shown
 
 
-# -- changes of the catalogue ----------------------------------------------------------------------
+# -- changes of the catalog ----------------------------------------------------------------------
 
 
 def _command(effect: Effect, shown: Document) -> Document:
-    """Return a catalogue change as the command that it is in MongoDB's oplog."""
+    """Return a catalog change as the command that it is in MongoDB's oplog."""
     change: Any = effect.document
     verb = next(iter(change))
     if verb == "membership":

@@ -333,7 +333,7 @@ class ReplicaSet:
     async def _durable(self, index: int) -> None:
         while self.member.engine.journal.durable.index < index:
             if self.member.engine.writer.failure is not None:
-                raise self.member.engine.writer.failure.anew()
+                raise self.member.engine.writer.failure.copy()
             await asyncio.sleep(0.01)
 
     def was_removed(self) -> None:

@@ -21,7 +21,7 @@ from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.frames import Message as WireMessage
 from psdb_wire.handshake import as_server
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -60,10 +60,10 @@ class Transport:
             or not wire_message.body.startswith(_RAFT_FIELD, 4)
         ):
             return templates.handle(member, connection, wire_message)
-        if connection.kind is Peer.UNKNOWN and not member.world.cluster_keys:
+        if connection.kind is PeerKind.UNKNOWN and not member.world.cluster_keys:
             # The thread by which a member of an earlier release shows that it lives greets nobody.
-            connection.greeted(Peer.SERVER)
-        if connection.kind is not Peer.SERVER or member.fail_points.active:
+            connection.greeted(PeerKind.SERVER)
+        if connection.kind is not PeerKind.SERVER or member.fail_points.active:
             return member.handle(connection, wire_message)
         try:
             self.take(decode(wire_message.body))

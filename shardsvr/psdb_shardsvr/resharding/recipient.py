@@ -54,7 +54,7 @@ async def begin(state: ShardingState, args: Document) -> None:
         reply = await state.config.command("admin", {
             "_configsvrGetOwnership": 1, "ns": ns, "shard": member.shard_name, "id": identifier,
         })
-        if reply["outcome"] is not None or bytes(identifier) in member.engine.catalogue.by_uuid:
+        if reply["outcome"] is not None or bytes(identifier) in member.engine.catalog.by_uuid:
             raise GivenUpError
         made = await make_collection(state, ns, identifier, args["options"], args["indexes"])
         state.successors[bytes(identifier)] = Successor(made)
@@ -93,4 +93,4 @@ async def discard(state: ShardingState, args: Document) -> None:
         state.successors.pop(bytes(args["id"]), None)
         collection = member.engine.collection(*ns.split(".", 1))
         if collection is not None:
-            await member.catalogue(member.engine.drop_collection(collection, "migration"))
+            await member.catalog(member.engine.drop_collection(collection, "migration"))

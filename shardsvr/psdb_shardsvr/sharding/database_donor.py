@@ -103,4 +103,4 @@ async def drop_what_has_left(
         collection = engine.collection(db, name)
         if collection is not None and bytes(collection.uuid) == bytes(row["uuid"]):
             await state.member.cursors.fail(row["ns"], dropped(collection))
-            await state.member.catalogue(engine.drop_collection(collection, "migration"))
+            await state.member.catalog(engine.drop_collection(collection, "migration"))

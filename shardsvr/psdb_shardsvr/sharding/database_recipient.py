@@ -74,7 +74,7 @@ async def expect_database(state: ShardingState, args: Document) -> None:
         for collection in list(state.member.engine.collections(db)):
             if collection.ns not in sharded:
                 dropping = state.member.engine.drop_collection(collection, "migration")
-                await state.member.catalogue(dropping)
+                await state.member.catalog(dropping)
                 _arrival(state, db, identifier, accepted=False)
         arrival.accepted = True
 
@@ -114,7 +114,7 @@ async def forget_copies(state: ShardingState, args: Document) -> None:
         for ns in sorted(arrival.made):
             collection = engine.collection(db, ns.partition(".")[2])
             if collection is not None and state.arrivals.latest.get(db) is arrival:
-                await state.member.catalogue(engine.drop_collection(collection, "migration"))
+                await state.member.catalog(engine.drop_collection(collection, "migration"))
         arrival.made.clear()
 
 

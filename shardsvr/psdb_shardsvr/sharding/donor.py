@@ -84,7 +84,7 @@ class Part:
         return self.low <= self.own.pattern.key(document) < self.high
 
 
-class Donation(SectionHolder):
+class MigrationSource(SectionHolder):
     """One migration away from this shard.
 
     Its document is what the config server asked for: `_id` (the migration's id), `ns`, `range`,
@@ -463,8 +463,8 @@ async def tell_recipient(state: ShardingState, spec: Document, *, committed: boo
 MOVE_RANGE = Kind(
     "moveRange", "MoveChunk", names.COORDINATORS,
     (
-        Phase("cloning", Donation.clone, undo=Donation.learn_outcome, attempts=1),
-        Phase("section", Donation.hand_over, undo=Donation.learn_outcome, attempts=1),
+        Phase("cloning", MigrationSource.clone, undo=MigrationSource.learn_outcome, attempts=1),
+        Phase("section", MigrationSource.hand_over, undo=MigrationSource.learn_outcome, attempts=1),
     ),
-    begin=Donation.look_up, make=Donation,
+    begin=MigrationSource.look_up, make=MigrationSource,
 )

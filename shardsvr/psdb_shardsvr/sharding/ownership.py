@@ -75,7 +75,7 @@ DELETED_MAX: Final = 16
 """How many deletions of a collection are noted; who missed more of them ends to be sure."""
 
 
-class Guard:
+class ShardFilter:
     """Hides documents that the shard did not own when a statement began.
 
     A guard of a write also sees that what it relies on still holds at the moment of the write.

@@ -1,4 +1,4 @@
-"""Sections closed for changes of the catalogue, such as shardCollection and movePrimary.
+"""Sections closed for changes of the catalog, such as shardCollection and movePrimary.
 
 The config server closes them, commits the change, and opens them. A member that is not told the
 end (the config server was lost meanwhile) fences the change, as a donor does, and goes on with

@@ -95,7 +95,7 @@ class PrimaryOnlyService:
         change = self.joinable(kind, document) or self.start(kind, document)
         return await asyncio.shield(change.answer)
 
-    def take_up(self, kinds: tuple[Kind, ...]) -> None:
+    def resume(self, kinds: tuple[Kind, ...]) -> None:
         """Go on with all changes of these kinds that the log tells of."""
         for name in dict.fromkeys(kind.collection for kind in kinds):
             for document in self._member.sharding.records.all(name):

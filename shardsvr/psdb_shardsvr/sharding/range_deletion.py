@@ -120,7 +120,7 @@ async def delete_range(state: ShardingState, task: Document) -> bool:
     member = state.member
     pattern = KeyPattern(task["keyPattern"])
     low, high = (pattern.bound_key(task["range"][side]) for side in ("min", "max"))
-    collection = member.engine.catalogue.by_uuid.get(bytes(task["collectionUuid"]))
+    collection = member.engine.catalog.by_uuid.get(bytes(task["collectionUuid"]))
     if collection is not None:
         if state.readers.are_left(task):
             return False

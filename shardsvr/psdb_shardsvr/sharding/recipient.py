@@ -23,7 +23,7 @@ from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding import outcomes
 from psdb_shardsvr.sharding.copies import Copies, insert_copies
 from psdb_store.records.collection import Collection
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
@@ -132,14 +132,14 @@ async def make_collection(
             raise MongoError(
                 Code.INVALID_UUID, f"another collection {ns} with documents is on this shard"
             )
-        await member.catalogue(member.engine.drop_collection(collection, "migration"))
+        await member.catalog(member.engine.drop_collection(collection, "migration"))
         collection = None
     if collection is None:
-        collection = await member.catalogue(
+        collection = await member.catalog(
             member.engine.create_collection(db, name, options, bytes(uuid), "migration")
         )
     for spec in indexes:
-        await member.catalogue(member.engine.create_index(collection, spec))
+        await member.catalog(member.engine.create_index(collection, spec))
     return collection
 
 
@@ -192,7 +192,7 @@ async def put_copies(
         await asyncio.sleep(0)
 
 
-async def _end_of(claimed: ClaimedError) -> None:
+async def _end_of(claimed: IntentConflictError) -> None:
     """Wait for a transaction that is giving this shard a document with the same `_id`.
 
     Not for long: the donor may keep its writers waiting meanwhile.
@@ -206,7 +206,7 @@ async def _end_of(claimed: ClaimedError) -> None:
 
 def _put_all(
     state: ShardingState, collection: Collection, raws: list[bytes]
-) -> ClaimedError | None:
+) -> IntentConflictError | None:
     """Put documents in one unit; return what stands in the way of the others, if something does."""
     own = state.ownership(collection.ns)
     unit = state.member.engine.unit("migration")
@@ -226,7 +226,7 @@ def _put_all(
                 unit.insert(collection, raw, document)
             elif record.raw != raw:
                 unit.update(collection, record, raw, document)
-    except ClaimedError as claimed:
+    except IntentConflictError as claimed:
         return claimed
     finally:
         unit.commit()

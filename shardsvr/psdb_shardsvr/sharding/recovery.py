@@ -16,11 +16,11 @@ def start(member: Member) -> None:
     member.spawn(range_deletion.delete_ranges(member.sharding))
 
 
-def take_up(member: Member) -> None:
+def resume(member: Member) -> None:
     """Go on with what the primary before has begun; called before this one serves."""
     from psdb_shardsvr.sharding.donor import MOVE_RANGE
     from psdb_shardsvr.sharding.participant_block import BLOCK
 
     member.sharding.reset()
-    member.sharding.service.take_up((MOVE_RANGE, BLOCK))
-    two_phase_commit.take_up(member)
+    member.sharding.service.resume((MOVE_RANGE, BLOCK))
+    two_phase_commit.resume(member)

@@ -34,16 +34,16 @@ async def carry_out(state: ShardingState, block: Any, replacement: Document) -> 
         _note(state, unit, replacement, news["ownership"])
         unit.commit()
     db, _, name = target.partition(".")
-    new, old = engine.catalogue.by_uuid.get(uuid), engine.collection(db, name)
+    new, old = engine.catalog.by_uuid.get(uuid), engine.collection(db, name)
     if new is old:
         return
     if new is not None:
         # Of all parts' renamings change streams show one, and none of a resharding.
         by = "" if is_primary and replacement.get("shown") else "migration"
-        await member.catalogue(engine.rename_collection(new, db, name, drop_target=True, by=by))
+        await member.catalog(engine.rename_collection(new, db, name, drop_target=True, by=by))
         await member.cursors.fail(source, dropped(new))
     elif old is not None:
-        await member.catalogue(engine.drop_collection(old, "migration"))
+        await member.catalog(engine.drop_collection(old, "migration"))
     if old is not None:
         await member.cursors.fail(target, dropped(old))
 

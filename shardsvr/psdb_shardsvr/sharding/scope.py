@@ -8,7 +8,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query.filters import Filter
-from psdb_shardsvr.sharding.ownership import Guard, Ownership
+from psdb_shardsvr.sharding.ownership import Ownership, ShardFilter
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
@@ -100,7 +100,7 @@ class Scope:
         if at_once and self.shows_all:
             return filter_
         # A multi-document write keeps its section open: it needs no check, and must not stop.
-        guard = Guard(
+        guard = ShardFilter(
             self._state, own, self.routed.ranges, self.check if writes else None,
             in_past=self._in_past,
         )

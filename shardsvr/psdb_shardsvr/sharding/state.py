@@ -22,7 +22,7 @@ from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.primary_only import PrimaryOnlyService
 from psdb_shardsvr.sharding.range_deletion import Readers
 from psdb_shardsvr.sharding.scope import Attempts
-from psdb_shardsvr.sharding.versions import Versions
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_wire.connectors import Connectors, Peer
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class ShardingState:
         self.records = Records(member)
         self.service = PrimaryOnlyService(member)
         self.sections = CriticalSections()
-        self.versions = Versions(self)
+        self.versions = ShardVersionCheck(self)
         self.attempts = Attempts()
         self.readers = Readers(member)
         self.incoming: dict[bytes, Incoming] = {}

@@ -54,7 +54,7 @@ class Admitted:
         )
 
 
-class Versions:
+class ShardVersionCheck:
     """Checks the versions that requests carry against what a shard knows."""
 
     def __init__(self, state: ShardingState) -> None:
@@ -137,7 +137,7 @@ class Versions:
             if not known.agrees(routed.shard) or ns in self._state.sections.closed:
                 return self._stale(ns, routed.shard, known)
             if own is not None:
-                part = self._state.member.engine.catalogue.by_uuid.get(bytes(own.row["uuid"]))
+                part = self._state.member.engine.catalog.by_uuid.get(bytes(own.row["uuid"]))
                 if part is not None and part.ns != ns:  # it is about to take this name
                     return self._stale(ns, routed.shard, known)
         if routed.database is not None:

@@ -20,7 +20,7 @@ from psdb_server.dispatch.middleware import Ask, Run
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.waiting import decided, take_turn
-from psdb_shardsvr.writes.session_checkout import SessionTurns
+from psdb_shardsvr.writes.session_checkout import SessionCheckout
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -35,7 +35,7 @@ def require_primary(request: Request) -> None:
 class StatementSteps:
     """The steps, for one member."""
 
-    def __init__(self, member: Member, turns: SessionTurns) -> None:
+    def __init__(self, member: Member, turns: SessionCheckout) -> None:
         self._member = member
         self._turns = turns
 

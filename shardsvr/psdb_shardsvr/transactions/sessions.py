@@ -161,7 +161,7 @@ class Transactions:
         self.metrics.started += 1
         return begun
 
-    def take_back(self, begun: SessionTransaction, earlier: SessionTransaction | None) -> None:
+    def rollback(self, begun: SessionTransaction, earlier: SessionTransaction | None) -> None:
         """Undo `begin`, for its command to be run once more."""
         begun.work.on_end = lambda: None
         begun.work.end()

@@ -190,10 +190,10 @@ def begin(
     return change
 
 
-def take_up(member: Member) -> None:
+def resume(member: Member) -> None:
     """Go on with all commits that the log tells of."""
     service = member.sharding.service
-    service.take_up((TWO_PHASE_COMMIT,))
+    service.resume((TWO_PHASE_COMMIT,))
     member.transactions.committing = {
         _key(change.document): change for change in service.running
         if change.kind is TWO_PHASE_COMMIT

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.writes.session_checkout import SessionTurns
+from psdb_shardsvr.writes.session_checkout import SessionCheckout
 from psdb_shardsvr.writes.write_timeout import waiting
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -25,7 +25,7 @@ _FOREIGN: Final = frozenset(
 """Stages that may read other collections."""
 
 
-async def ended(op: Operation, claimed: ClaimedError) -> None:
+async def ended(op: Operation, claimed: IntentConflictError) -> None:
     """Return when the transaction has ended; what was found before has to be looked at again."""
     await _wait(op, claimed.holder.ended)
 
@@ -44,7 +44,7 @@ async def decided(member: Member, request: Request, at: int) -> None:
 
 
 async def take_turn(
-    member: Member, turns: SessionTurns, request: Request, lsid: SessionId
+    member: Member, turns: SessionCheckout, request: Request, lsid: SessionId
 ) -> None:
     """Wait for a session's turn; what comes after a prepared transaction waits for that before.
 

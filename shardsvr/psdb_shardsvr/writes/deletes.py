@@ -17,7 +17,7 @@ from psdb_shardsvr.writes.selections import (
 )
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection, Record
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 
 
 async def delete_statement(
@@ -64,7 +64,7 @@ async def _delete_first(
                     result: Document = {"n": 1, "before": image} if keep_image else {"n": 1}
                     writer.record(unit, index, result)
                 writer.commit(unit)
-        except ClaimedError as claimed:
+        except IntentConflictError as claimed:
             await ended(request.op, claimed)
         else:
             return 1, image
@@ -72,14 +72,14 @@ async def _delete_first(
 
 def _delete_some(
     collection: Collection, records: list[Record], writer: Writer
-) -> tuple[int, ClaimedError | None]:
+) -> tuple[int, IntentConflictError | None]:
     """Delete records in one unit, up to one that a transaction has claimed; return how many."""
     with writer.unit() as unit:
         done, claimed = 0, None
         for record in records:
             try:
                 unit.delete(collection, record)
-            except ClaimedError as error:
+            except IntentConflictError as error:
                 claimed = error
                 break
             done += 1

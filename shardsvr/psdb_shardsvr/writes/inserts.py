@@ -20,7 +20,7 @@ from psdb_shardsvr.writes import documents, units
 from psdb_shardsvr.writes.write_timeout import waiting
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_unit import WriteUnit
 
 _OF_EACH: Final = frozenset(
@@ -61,7 +61,7 @@ class InsertRun:
         self.done = 0
         self.count = 0
         self.errors: list[tuple[int, MongoError]] = []
-        self._claimed: ClaimedError | None = None
+        self._claimed: IntentConflictError | None = None
         self._decoded: list[Document] | None = None
 
     async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
@@ -122,7 +122,7 @@ class InsertRun:
                         unit.insert(collection, raw, document)
                         writer.record(unit, self.first + position, {"n": 1})
                         self.count += 1
-                except ClaimedError as claimed:
+                except IntentConflictError as claimed:
                     self._claimed = claimed
                     break
                 except MongoError as error:

@@ -8,7 +8,7 @@ from collections import deque
 from psdb_base.session_id import SessionId
 
 
-class SessionTurns:
+class SessionCheckout:
     """Lets one retryable write of a session run at a time, in the order of their arrival.
 
     A retry can arrive while the first attempt still waits for something: it must find that one's

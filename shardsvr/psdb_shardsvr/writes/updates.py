@@ -30,7 +30,7 @@ from psdb_shardsvr.writes.selections import (
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, worth_retrying
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection, Record
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 
 
 @dataclass(slots=True)
@@ -112,7 +112,7 @@ async def update_statement(
                 request, name, selection, update, multi=multi, upsert=upsert, writer=writer,
                 index=index, validate=validate, keep_images=keep_images,
             )
-        except ClaimedError as claimed:
+        except IntentConflictError as claimed:
             attempts += 1
             await ended(request.op, claimed)
         except MongoError as error:
@@ -257,7 +257,7 @@ class _Updater:
                 again.append(latest)
         return ready, again
 
-    def _write(self, records: list[Record]) -> tuple[int, ClaimedError | None]:
+    def _write(self, records: list[Record]) -> tuple[int, IntentConflictError | None]:
         """Update records in one unit; what was done before an error stays.
 
         Returns how many were done, and what stands in the way of the next one, if that is a
@@ -271,7 +271,7 @@ class _Updater:
                     self.apply(unit, record)
                 except MongoError as error:
                     unit.rollback_to(mark)
-                    if isinstance(error, ClaimedError):
+                    if isinstance(error, IntentConflictError):
                         self.result.matched = matched
                         return done, error
                     raise

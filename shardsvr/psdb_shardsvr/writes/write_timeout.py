@@ -1,6 +1,6 @@
 """How long a command with `wtimeout` waits for commits while it is still being executed.
 
-MongoDB executes at once and waits afterwards. Here a change of the catalogue takes effect when it
+MongoDB executes at once and waits afterwards. Here a change of the catalog takes effect when it
 is committed, so a command may have to wait in its middle: for its own change, or for another one
 that stands before it. Such waits count against `wtimeout`; work (an index build) does not.
 """

@@ -10,6 +10,7 @@ import pytest
 
 from support.installed import build_wheel, make_environment, run
 from support.servers import ROOT, Server
+from support.sources import PACKAGES
 
 pytestmark = pytest.mark.slow
 
@@ -67,8 +68,8 @@ def test_an_application_keeps_its_names(
 
 def test_the_wheel_has_all_files_and_no_foreign_name(wheel: Path) -> None:
     files = {
-        path.relative_to(ROOT / "src").as_posix()
-        for package in (ROOT / "src").iterdir()
+        path.relative_to(package.parent).as_posix()
+        for package in PACKAGES.values()
         for path in package.rglob("*")
         if path.is_file() and path.suffix != ".pyc"
     }

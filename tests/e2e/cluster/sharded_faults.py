@@ -179,7 +179,7 @@ def is_balanced(client: Client, shards: int) -> bool:
 
 
 def check_rest(cluster: Cluster, client: Client, shards: list[str]) -> None:
-    """See that every document is on one shard, the same on its members, and the catalogue whole."""
+    """See that every document is on one shard, the same on its members, and the catalog whole."""
     total = client.balanced.items.count_documents({})
 
     def tidy() -> bool:
@@ -227,7 +227,7 @@ def play(cluster: Cluster, documents: int, rounds: list[tuple[str, float]]) -> W
     return writers
 
 
-# -- changes of the catalogue over failovers ----------------------------------------------------
+# -- changes of the catalog over failovers ----------------------------------------------------
 
 
 class Adders:

@@ -28,7 +28,7 @@ PASSING = frozenset((
     "lastCommittedOpTime", "operationTime", "opTime",
 ))
 """Fields of a reply that tell of the moment, not of the data."""
-CATALOGUE = ("chunks", "collections", "databases", "shards", "tags")
+CATALOG = ("chunks", "collections", "databases", "shards", "tags")
 """Collections of `config` that say where a sharded cluster's data are."""
 
 
@@ -112,7 +112,7 @@ async def contents(ask: Ask, *, sharded: bool = False) -> Document:
         }
         found[f"reply to {next(iter(command))}"] = readable(kept)
     if sharded:
-        for name in CATALOGUE:
+        for name in CATALOG:
             rows = await documents_of(ask, "config", {"find": name})
             found[f"config.{name}"] = sorted(
                 json.dumps(readable(bson.decode(row, ANY_DATE)), sort_keys=True) for row in rows

@@ -112,7 +112,7 @@ def one_of_each_type() -> list[Any]:
     ]
 
 
-# -- catalogue -----------------------------------------------------------------------------------
+# -- catalog -----------------------------------------------------------------------------------
 
 FOLDED: Document = {"locale": "de", "strength": 1}
 VALIDATOR: Document = {"$jsonSchema": {"required": ["n"], "properties": {"n": {"bsonType": "int"}}}}
@@ -176,7 +176,7 @@ def indexed_document(number: int) -> Document:
     }
 
 
-def make_catalogue(send: Send) -> None:
+def make_catalog(send: Send) -> None:
     """Create collections with all options, and indexes of all kinds."""
     send("shop", {"insert": "types", "documents": one_of_each_type()})
     for name, options in COLLECTIONS.items():
@@ -195,8 +195,8 @@ def make_catalogue(send: Send) -> None:
     send("shop", {"insert": "validated", "documents": [{"_id": 1, "n": 1}, {"_id": 2, "n": "no"}]})
 
 
-def change_catalogue(send: Send) -> None:
-    """Leave an entry of each kind of catalogue change in the log."""
+def change_catalog(send: Send) -> None:
+    """Leave an entry of each kind of catalog change in the log."""
     send("shop", {"collMod": "indexed", "index": {"name": "to be changed", "hidden": True}})
     send("shop", {"collMod": "indexed", "index": {"name": "ttl", "expireAfterSeconds": 7200}})
     send("shop", {"dropIndexes": "indexed", "index": "to be dropped"})

@@ -144,12 +144,12 @@ def listening_port(process: subprocess.Popen[bytes], log: Path) -> int:
 
 def fill(server: Running) -> list[Document]:
     """Store some of everything, with checkpoints between; return the retryable writes."""
-    filling.make_catalogue(server.send)
+    filling.make_catalog(server.send)
     server.send("admin", {"fsync": 1})
     filling.change_documents(server.send)
     filling.change_settings(server.send)
     answers = write_retryably(server, "retried")
-    filling.change_catalogue(server.send)
+    filling.change_catalog(server.send)
     return answers
 
 
@@ -399,7 +399,7 @@ def processes(release: Release, scratch: Path, target: Path) -> None:
     rows = json.loads((folder / "cluster.json").read_text())["processes"]
     servers = {row["name"]: Running(process, ("127.0.0.1", row["port"])) for row in rows}
     primary = servers[until(lambda: _primary(servers))]
-    filling.make_catalogue(primary.send)
+    filling.make_catalog(primary.send)
     described = describe(primary, write_retryably(primary, "retried"))
     process.terminate()
     assert process.wait(60) == 0

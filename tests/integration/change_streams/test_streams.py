@@ -295,7 +295,7 @@ def test_documents_that_were_not_kept(db: Db) -> None:
     assert caught.value.code == 47
 
 
-def test_changes_of_the_catalogue(db: Db) -> None:
+def test_changes_of_the_catalog(db: Db) -> None:
     with db.watch(show_expanded_events=True) as stream:
         db.create_collection("things")
         db.things.create_index("a")

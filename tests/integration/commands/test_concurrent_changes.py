@@ -1,4 +1,4 @@
-"""Changes of the catalogue at the same time: each answer is one that some order would give."""
+"""Changes of the catalog at the same time: each answer is one that some order would give."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ WAITING: list[Case] = [
     ("gone", {"dropDatabase": 1}, {}),
     ("admin", {"renameCollection": "t.old", "to": "t.renamed"}, {}),
 ]  # fmt: skip
-"""These change the catalogue, or stand behind something that does."""
+"""These change the catalog, or stand behind something that does."""
 
 
 async def _prepare(primary: Node) -> None:

@@ -1,4 +1,4 @@
-"""Commands about sharding, their errors, and the catalogue they leave."""
+"""Commands about sharding, their errors, and the catalog they leave."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def chunks_of(client: pymongo.MongoClient, ns: str) -> list[dict[str, Any]]:
     return list(client.config.chunks.find({"uuid": uuid}).sort("min", 1))
 
 
-def test_catalogue_rows(db: Any) -> None:
+def test_catalog_rows(db: Any) -> None:
     client, ns = db.client, f"{db.name}.c"
     client.admin.command("enableSharding", db.name)
     reply = client.admin.command("shardCollection", ns, key={"a": 1, "b": 1}, unique=True)

@@ -143,7 +143,7 @@ def _move_and_kill(cluster: Cluster) -> None:
 
 
 def _check_rest(cluster: Cluster) -> None:
-    """After a while each document is on exactly one shard, and the catalogue is whole."""
+    """After a while each document is on exactly one shard, and the catalog is whole."""
     direct = [
         pymongo.MongoClient(server.uri, directConnection=True)
         for server in cluster.shards.values()

@@ -12,7 +12,7 @@ from pymongo import MongoClient
 
 from psdb_base import bson_codec
 from psdb_base.session_id import SessionId
-from psdb_shardsvr.sharding.donor import Donation
+from psdb_shardsvr.sharding.donor import MigrationSource
 from psdb_store.records.sessions import pack_statements
 
 
@@ -23,7 +23,7 @@ def test_changes_go_in_messages_of_bounded_size() -> None:
         assert len(bson_codec.encode(command)) < 17 * 2**20
         sent.append(command)
 
-    donation = object.__new__(Donation)
+    donation = object.__new__(MigrationSource)
     donation.id = Binary(b"i" * 16)
     donation._part = SimpleNamespace(collection=SimpleNamespace(is_timeseries=False))
     donation._to_recipient = take  # type: ignore[assignment,method-assign]

@@ -1,4 +1,4 @@
-"""Stages that have to know of all shards: fused searches, the cluster's catalogue."""
+"""Stages that have to know of all shards: fused searches, the cluster's catalog."""
 
 import pytest
 from pymongo.errors import OperationFailure
@@ -33,7 +33,7 @@ def test_scores_are_those_of_an_unsharded_collection(db, stage):
     assert len({row["s"] for row in found[0]}) > 20
 
 
-def test_the_catalogue_of_the_cluster(client, db):
+def test_the_catalog_of_the_cluster(client, db):
     client.admin.command("enableSharding", db.name, primaryShard="shard1")
     client.admin.command("shardCollection", db.spread.full_name, key={"_id": "hashed"})
     client.admin.command("configureCollectionBalancing", db.spread.full_name, chunkSize=5)

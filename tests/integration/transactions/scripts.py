@@ -3,7 +3,7 @@
 A script is a list of steps `(who, what, expected)`. `who` is a session (`a`, `b`) or `plain`, a
 client without transactions; a name with `&` behind it begins a command that has to wait, and the
 same with `!` gives its answer. No other transaction may begin to use what a waiting change of the
-catalogue is about. `what` is a command, or `start`, `commit`, `abort`. `expected` is a
+catalog is about. `what` is a command, or `start`, `commit`, `abort`. `expected` is a
 dictionary of fields that the reply has, a list: the documents found, or a number: an error's code.
 """
 

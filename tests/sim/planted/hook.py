@@ -7,11 +7,10 @@ import importlib.machinery
 import importlib.util
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[3]
+from support.sources import source_of
 
 
 class PatchDoesNotFit(Exception):
@@ -26,12 +25,6 @@ def patched(module: str, patches: list[tuple[str, str]]) -> str:
             raise PatchDoesNotFit(f"{module}: {text.count(old)} times: {old!r}")
         text = text.replace(old, new)
     return text
-
-
-def source_of(module: str) -> Path:
-    """Return the file of one of our modules."""
-    path = ROOT / "src" / (module.replace(".", "/") + ".py")
-    return path if path.exists() else ROOT / "src" / module.replace(".", "/") / "__init__.py"
 
 
 class _Loader(importlib.abc.Loader):

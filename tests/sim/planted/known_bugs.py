@@ -25,7 +25,7 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
     ),
     "what says how far the log is committed is ahead of the log after a power cut": (
         "what is committed is applied before the own disk has it",
-        "store/test_damage.py::test_a_manifest_ahead_of_the_log_is_refused",
+        "unit/store/test_damage.py::test_a_manifest_ahead_of_the_log_is_refused",
     ),
     "an answer before the log is synced, on a single member": (
         "a leader counts its own entries before its disk has them",
@@ -38,13 +38,13 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "a write is answered before it is committed",
     ),
     "a folder is not synced, a rename comes before what it renames, writes are reordered": (
-        "store/test_missing_fsync.py::test_a_missing_sync_is_found",
-        "store/test_missing_fsync.py::test_a_rarely_missed_sync_is_found",
-        "store/test_crash.py::test_power_cuts",
+        "unit/store/test_missing_fsync.py::test_a_missing_sync_is_found",
+        "unit/store/test_missing_fsync.py::test_a_rarely_missed_sync_is_found",
+        "unit/store/test_crash.py::test_power_cuts",
     ),
     "a torn tail is taken for damage, or damage for a torn tail": (
-        "store/test_damage.py::test_every_cut_recovers_a_prefix",
-        "store/test_damage.py::test_every_flipped_bit_is_refused_or_cut",
+        "unit/store/test_damage.py::test_every_cut_recovers_a_prefix",
+        "unit/store/test_damage.py::test_every_flipped_bit_is_refused_or_cut",
     ),
     "a read on a leader that has committed nothing in its term, or by a lease": (
         "a read is answered before an entry of the term is committed",
@@ -63,13 +63,13 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "members refuse to vote for whom their configuration does not know",
         "a configuration that was taken away stays in effect",
         (
-            "replication/test_driver.py::"
+            "integration/replication/test_driver.py::"
             "test_a_peer_that_needs_old_lines_hears_of_each_configuration_in_them"
         ),
     ),
     "an emptied member comes back under its old address": (
         "sim/test_replica_sets.py::test_a_replica_set_keeps_its_promises",
-        "replication/test_membership.py::test_a_set_grows_from_one_loses_a_folder_and_shrinks",
+        "integration/replication/test_membership.py::test_a_set_grows_from_one_loses_a_folder_and_shrinks",
     ),
     "a leader's disk hangs while its heartbeats flow": (
         "a leader whose disk hangs stays",
@@ -78,15 +78,15 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "a snapshot does not bring its configuration",
         "a snapshot is acknowledged before it is installed",
         "an old snapshot is installed over a newer log",
-        "store/test_snapshot.py::test_a_power_cut_leaves_the_old_state_or_the_new_one",
+        "unit/store/test_snapshot.py::test_a_power_cut_leaves_the_old_state_or_the_new_one",
         (
-            "replication/test_found_by_seeds.py::"
+            "integration/replication/test_found_by_seeds.py::"
             "test_seed_18_a_snapshot_that_failed_is_ordered_again"
         ),
     ),
     "a busy member loses its leadership": (
-        "base/test_real_liveness.py::test_a_loop_that_stands_still_is_spoken_for",
-        "base/test_real_liveness.py::test_a_loop_that_goes_on_is_spoken_for_as_well",
+        "unit/base/test_real_liveness.py::test_a_loop_that_stands_still_is_spoken_for",
+        "unit/base/test_real_liveness.py::test_a_loop_that_goes_on_is_spoken_for_as_well",
         "sim/test_long_turns.py::test_long_turns_cost_no_election",
     ),
     "a statement that is sent again over a failover has its effect twice": (

@@ -17,8 +17,9 @@ from pathlib import Path
 from _pytest.outcomes import Failed
 
 from sim.planted.fault import Fault
-from sim.planted.hook import ROOT, plant
+from sim.planted.hook import plant
 from sim.planted.table import FAULTS
+from support.sources import ROOT
 
 STORMS_MAX = 400
 SIM_SEEDS_MAX = 40
@@ -31,7 +32,7 @@ def by_scripts(fault: Fault) -> str:
     from unit.raft.scripting import check
 
     try:
-        check(Path(__file__).parents[2] / "raft/scripts" / f"{fault.script}.txt", rewrite=False)
+        check(Path(__file__).parents[2] / "unit/raft/scripts" / f"{fault.script}.txt", rewrite=False)
     except AssertionError as error:
         return f"{fault.script}.txt: {type(error).__name__}"
     return ""

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from support.servers import ROOT
+from support.sources import IMPORT_ROOTS, ROOT
 
 MEMBER, ROUTER = "shardsvr/psdb_shardsvr/change_streams/", "router/psdb_router/change_streams/"
 RULES = {
@@ -38,10 +38,11 @@ def test_it_is_missed(script, tmp_path):
     copy = tmp_path / "copy"
     shutil.copytree(ROOT, copy, symlinks=True, ignore=shutil.ignore_patterns(".*", "node_modules"))
     (copy / path).write_text((ROOT / path).read_text().replace(rule, instead))
+    import_path = os.pathsep.join(str(copy / root.relative_to(ROOT)) for root in IMPORT_ROOTS)
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-qx", "--timeout=60", "tests/integration/change_streams", "-k",
          script],
-        cwd=copy, env={**os.environ, "PYTHONPATH": str(copy / "src")}, capture_output=True,
+        cwd=copy, env={**os.environ, "PYTHONPATH": import_path}, capture_output=True,
         text=True, check=False,
     )
     assert "1 failed" in done.stdout, done.stdout

@@ -34,29 +34,29 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _left_out(
         "a commit's entry may come before the time it tells",
-        "store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
+        "unit.store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
         "psdb_store.log.log_writer",
         "            self._clock.restore(session.commit_time)", "            pass",
     ),
     _by_both(
         "what was prepared counts from the time of each shard's own entry",
-        "store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
-        PREPARED, "self._catalogue.by_uuid[uuid], effect, at)",
-        "self._catalogue.by_uuid[uuid], effect, prepared.at)",
+        "unit.store.test_prepared:test_an_entry_comes_after_the_commit_time_it_tells",
+        PREPARED, "self._catalog.by_uuid[uuid], effect, at)",
+        "self._catalog.by_uuid[uuid], effect, prepared.at)",
     ),
     _left_out(
         "history goes before transactions that need it are over",
-        "store.test_versions:test_what_transactions_may_come_for_is_held",
+        "unit.store.test_versions:test_what_transactions_may_come_for_is_held",
         "psdb_store.records.mvcc", "wall > held_ms or ",
     ),
     _left_out(
         "the numbers of prepared records are given again",
-        "store.test_prepared:test_the_numbers_of_its_records_are_kept_by_the_next_primary",
+        "unit.store.test_prepared:test_the_numbers_of_its_records_are_kept_by_the_next_primary",
         PREPARED, "            c.next_rid = max(c.next_rid, rid + 1)\n",
     ),
     _by_both(
         "a checkpoint forgets what is prepared",
-        "store.test_prepared:test_it_keeps_records_keys_and_numbers_until_it_is_decided:clean",
+        "unit.store.test_prepared:test_it_keeps_records_keys_and_numbers_until_it_is_decided:clean",
         PREPARED, "            for one in self.known.values()\n        ]\n",
         "            for one in ()\n        ]\n",
     ),
@@ -80,15 +80,15 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_both(
         "a key that others have taken since the snapshot is a duplicate",
-        "store.test_transactions:test_keys_that_others_have_taken_since_are_conflicts",
+        "unit.store.test_transactions:test_keys_that_others_have_taken_since_are_conflicts",
         "psdb_store.transactions.staged",
         "not in self.records:\n            raise write_conflict()\n",
         "not in self.records:\n"
         '            raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)\n',
     ),
     _left_out(
-        "changes of the catalogue do not wait for what is prepared",
-        "store.test_prepared:test_changes_of_the_catalogue_wait_for_the_decision:",
+        "changes of the catalog do not wait for what is prepared",
+        "unit.store.test_prepared:test_changes_of_the_catalog_wait_for_the_decision:",
         "psdb_store.transactions.open",
         "        return next(filter(None, map(prepared.undecided, names)), None)\n",
         "        return None if prepared else None\n",
@@ -106,7 +106,7 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _left_out(
         "a late commit takes its session back",
-        "store.test_prepared:test_a_session_that_went_on_elsewhere_does_not_lose_it",
+        "unit.store.test_prepared:test_a_session_that_went_on_elsewhere_does_not_lose_it",
         PREPARED, "            if record is None or record.txn_number <= prepared.number:\n",
         "            if True:\n",
     ),
@@ -136,6 +136,6 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_seeds(
         "a new primary forgets whom it has asked to prepare", TWO_PHASES,
-        "    service.take_up((TWO_PHASE_COMMIT,))\n",
+        "    service.resume((TWO_PHASE_COMMIT,))\n",
     ),
 )

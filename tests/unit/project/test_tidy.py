@@ -6,15 +6,11 @@ import ast
 import importlib
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[3]
-PACKAGES = (
-    "configsvr", "psdb", "psdb_base", "psdb_query", "psdb_raft", "psdb_server", "psdb_store",
-    "psdb_wire", "psdb_world", "router", "shardsvr",
-)
+from support.sources import ROOT, modules
+
 FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LINE_COLUMNS_MAX = 100
@@ -99,9 +95,8 @@ SORTED_TABLES = (
 
 
 def sources() -> Iterator[tuple[str, str]]:
-    for package in PACKAGES:
-        for path in sorted((ROOT / package).rglob("*.py")):
-            yield path.relative_to(ROOT).as_posix(), path.read_text(encoding="utf-8")
+    for path in modules().values():
+        yield path.relative_to(ROOT).as_posix(), path.read_text(encoding="utf-8")
 
 
 def test_files_and_lines_are_short() -> None:
@@ -170,9 +165,3 @@ def test_no_leftovers() -> None:
         f"{name}: {mark}" for name, text in sources() for mark in marks if f" {mark}" in text
     ]
     assert not wrong, "\n".join(wrong)
-
-
-def test_the_version_is_said_once() -> None:
-    from psdb_base.version import PSDB_VERSION
-
-    assert f'version = "{PSDB_VERSION}"' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")

@@ -6,9 +6,10 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
-SRC = ROOT / "src"
-USERS = ("src/*", "bench", "docs")
+from support import sources
+from support.sources import ROOT
+
+USERS = ("bench", "docs")
 LOOK_UPS = {"_bounded", "_lazy", "_unbounded", "attrgetter", "cast", "getattr", "hasattr"}
 """What takes names of others as text."""
 TABLES = {"psdb_base.codes"}
@@ -37,9 +38,9 @@ KEPT = {
 class Module:
     """What a module defines, and what it uses."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, name: str = "") -> None:
         self.path = path.relative_to(ROOT)
-        self.name = ".".join(self.path.with_suffix("").parts[1:]).removesuffix(".__init__")
+        self.name = name
         tree = ast.parse(path.read_text(encoding="utf-8"))
         self.own: set[str] = set()
         self.imported: set[tuple[str, str]] = set()
@@ -93,14 +94,13 @@ def named(node: ast.stmt) -> Iterator[tuple[int, str]]:
 
 
 def test_every_name_is_used() -> None:
-    modules = [
-        Module(path) for folder in USERS for top in ROOT.glob(folder) for path in top.rglob("*.py")
-    ]
+    modules = [Module(path, name) for name, path in sources.modules().items()]
+    modules += [Module(path) for directory in USERS for path in (ROOT / directory).rglob("*.py")]
     imported = {pair for module in modules for pair in module.imported}
     attributes = {name for module in modules for name in module.attributes}
     wrong = []
     for module in modules:
-        if module.path.parts[0] != "src" or module.name in TABLES | PUBLIC:
+        if not module.name or module.name in TABLES | PUBLIC:
             continue
         known = module.own | attributes | KEPT
         unused = {one for one in module.members if one[1] not in known}

@@ -1,4 +1,4 @@
-"""The engine's contract: units, commit, catalogue, sessions, log reading, failures, lock."""
+"""The engine's contract: units, commit, catalog, sessions, log reading, failures, lock."""
 
 from __future__ import annotations
 
@@ -274,10 +274,10 @@ def test_capped_collections_evict_the_oldest_in_the_same_entry() -> None:
     scenario(body)
 
 
-# Catalogue
+# Catalog
 
 
-def test_catalogue_operations() -> None:
+def test_catalog_operations() -> None:
     async def body(engine: Engine, c: Any) -> None:
         uuid = bytes(c.uuid)
         with pytest.raises(MongoError) as taken:
@@ -343,7 +343,7 @@ def test_a_change_is_about_the_collection_as_it_was_called_when_it_was_asked_for
     run(main, SimDisk())
 
 
-def test_a_catalogue_change_takes_effect_when_it_is_committed() -> None:
+def test_a_catalog_change_takes_effect_when_it_is_committed() -> None:
     async def body(engine: Engine, c: Any) -> None:
         change = asyncio.get_running_loop().create_task(engine.drop_collection(c))
         await asyncio.sleep(0)

@@ -86,7 +86,7 @@ def test_collections_with_strange_names_survive() -> None:
 @pytest.mark.parametrize(
     ("db", "name"), [("", "c"), ("a b", "c"), ("a.b", "c"), ("a" * 64, "c"), ("d", ""), ("d", ".c")]
 )
-def test_the_catalogue_takes_no_illegal_names(db: str, name: str) -> None:
+def test_the_catalog_takes_no_illegal_names(db: str, name: str) -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world)
         c = await engine.create_collection("d", "there", {})
@@ -97,7 +97,7 @@ def test_the_catalogue_takes_no_illegal_names(db: str, name: str) -> None:
             with pytest.raises(MongoError) as refused:
                 await change
             assert refused.value.code == 73
-        assert [one.ns for one in engine.catalogue.all()] == ["d.there"]
+        assert [one.ns for one in engine.catalog.all()] == ["d.there"]
 
     run(main, SimDisk())
 

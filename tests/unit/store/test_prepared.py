@@ -20,7 +20,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.sessions import unpack_runs
 from psdb_store.transactions.prepared import Prepared
 from psdb_store.transactions.transaction import Transaction
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
 from support.simdisk import SimDisk
@@ -79,11 +79,11 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
             {"_id": 1, "u": 1}, {"_id": 2, "u": 2}, None,
         ]
         for by in ("update", "migration"):  # the server itself waits as well
-            with pytest.raises(ClaimedError) as met, engine.unit(by) as unit:
+            with pytest.raises(IntentConflictError) as met, engine.unit(by) as unit:
                 change(unit, c, 1, n=1)
             assert met.value.holder is found
         for taken in ({"_id": 5, "u": 50}, {"_id": 6, "u": 3}):
-            with pytest.raises(ClaimedError), engine.unit("insert") as unit:
+            with pytest.raises(IntentConflictError), engine.unit("insert") as unit:
                 unit.insert(c, encode(taken))
         other = engine.transactions.begin()
         with pytest.raises(MongoError, match="Write conflict"):
@@ -220,7 +220,7 @@ def test_a_session_that_went_on_elsewhere_does_not_lose_it() -> None:
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_changes_of_the_catalogue_wait_for_the_decision(committed: bool) -> None:
+def test_changes_of_the_catalog_wait_for_the_decision(committed: bool) -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await collection(engine)

@@ -107,7 +107,7 @@ def test_seed_2229_a_checkpoint_under_way_leaves_the_snapshot_alone(turns: int) 
         leader = await _leader(world, 1)
         other, engine = await _other(world, 2)
         incoming = await _received(leader, engine)
-        for c in engine.catalogue.all():
+        for c in engine.catalog.all():
             c.rewrite = True
         checkpoint = asyncio.create_task(engine.checkpoint())
         for _ in range(turns):

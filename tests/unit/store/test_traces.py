@@ -92,7 +92,7 @@ def test_a_commit_that_begins_a_segment() -> None:
     ]  # fmt: skip
 
 
-def test_a_catalogue_change_is_a_commit() -> None:
+def test_a_catalog_change_is_a_commit() -> None:
     disk = SimDisk()
 
     async def scenario(world: World) -> list[str]:

@@ -15,7 +15,7 @@ from psdb_base.values import Document
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
-from psdb_store.transactions.write_intents import ClaimedError
+from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import check_consistent, open_engine, put, run
@@ -143,9 +143,9 @@ def test_claims_end_with_their_transaction() -> None:
         transaction = engine.transactions.begin()
         change(transaction, c, 1, n=2)
         insert(transaction, c, {"_id": 2, "n": 2})
-        with pytest.raises(ClaimedError), engine.unit("update") as unit:
+        with pytest.raises(IntentConflictError), engine.unit("update") as unit:
             change(unit, c, 1, n=3)
-        with pytest.raises(ClaimedError), engine.unit("insert") as unit:
+        with pytest.raises(IntentConflictError), engine.unit("insert") as unit:
             insert(unit, c, {"_id": 2})
         other = engine.transactions.begin()
         with pytest.raises(MongoError, match="Write conflict"):

@@ -15,7 +15,7 @@ from psdb_base.order import key
 from psdb_base.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
-from psdb_store.records.read_view import View
+from psdb_store.records.read_view import ReadView
 from psdb_store.records.states import Committed
 from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
@@ -24,7 +24,7 @@ from support.slices import size
 from support.store_kit import check_consistent, open_engine, put, results_of, run, state_of
 
 
-def seen(view: View, c: Collection) -> dict[int, bytes]:
+def seen(view: ReadView, c: Collection) -> dict[int, bytes]:
     """Return what a view sees, scanned in batches."""
     found: dict[int, bytes] = {}
     after = None
@@ -37,7 +37,7 @@ def seen(view: View, c: Collection) -> dict[int, bytes]:
     return found
 
 
-def check_indexes(view: View, c: Collection, state: dict[int, bytes], limit: int) -> None:
+def check_indexes(view: ReadView, c: Collection, state: dict[int, bytes], limit: int) -> None:
     """Compare what every index shows in a view with the documents it sees."""
     docs = {rid: decode(raw) for rid, raw in state.items()}
     for index in c.indexes.values():
@@ -95,7 +95,7 @@ def test_views_see_one_moment_whatever_is_written(seed: int) -> None:
         c = await engine.create_collection("d", "c", {})
         for spec in INDEXES:
             await engine.create_index(c, spec)
-        views: list[tuple[View, dict[int, bytes]]] = []
+        views: list[tuple[ReadView, dict[int, bytes]]] = []
         for _ in range(120):
             change(engine, c, rng)
             if rng.random() < 0.3:

@@ -16,9 +16,9 @@ from psdb_wire.channel import LocalChannel
 from psdb_wire.client_connection import open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
 from psdb_wire.handshake import as_client
-from psdb_wire.pool import ConnectionPool, Lane
+from psdb_wire.pool import ConnectionPool, Priority
 from psdb_wire.server import Server
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 HELLO = as_client({"hello": 1})
 
@@ -190,7 +190,7 @@ def test_a_closed_local_channel_tells_the_node(world):
 
         async def handler(connection, message):
             seen.append(connection)
-            assert connection.kind is Peer.SERVER
+            assert connection.kind is PeerKind.SERVER
             return build_op_msg(1, message.request_id, encode({"ok": 1.0}))
 
         channel = LocalChannel(handler, lambda: 7)
@@ -264,14 +264,14 @@ def test_lanes_where_connections_are_scarce(world):
             message = build_op_msg(1, 0, encode({command: 1, "$db": "db"}))
             return asyncio.create_task(pool.request(message, lane=lane))
 
-        tasks = [ask(Lane.PATIENT, "wait") for _ in range(4)]
+        tasks = [ask(Priority.LONG_POLL, "wait") for _ in range(4)]
         await until(lambda: node.running == 2)
-        tasks += [ask(Lane.ORDINARY, "wait") for _ in range(4)]
+        tasks += [ask(Priority.ORDINARY, "wait") for _ in range(4)]
         await until(lambda: node.running == 4)
         tasks[2].cancel()
         await asyncio.sleep(0.01)
         assert node.running == pool.size == 4
-        await ask(Lane.CONTROL, "ping")
+        await ask(Priority.CONTROL, "ping")
         node.release.set()
         results = await asyncio.gather(*tasks, return_exceptions=True)
         assert [type(one) for one in results].count(bytes) == 7

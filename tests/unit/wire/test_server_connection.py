@@ -21,7 +21,7 @@ from psdb_wire.frames import (
     parse,
 )
 from psdb_wire.server import QUEUED_MESSAGES_MAX, Server
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 from support.wire_kit import build_op_query
 
 EMPTY = bson.encode({})
@@ -383,7 +383,7 @@ def test_before_hello_only_small_messages_are_taken(world, attach, ping, log):
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("kind", [Peer.CLIENT, Peer.SERVER])
+@pytest.mark.parametrize("kind", [PeerKind.CLIENT, PeerKind.SERVER])
 def test_a_router_may_add_to_the_largest_message(world, attach, ping, kind):
     async def run():
         connection, transport = attach(Server(world, echo))
@@ -392,7 +392,7 @@ def test_a_router_may_add_to_the_largest_message(world, attach, ping, kind):
         head = ping(1)
         longer = (MESSAGE_BYTES_MAX + 124).to_bytes(4, "little") + head[4:16]
         transport.protocol.data_received(longer)
-        assert transport.closing == (kind is Peer.CLIENT)
+        assert transport.closing == (kind is PeerKind.CLIENT)
 
     asyncio.run(run())
 

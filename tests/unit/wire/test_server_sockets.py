@@ -11,7 +11,7 @@ import uvloop
 
 from psdb_wire.frames import MORE_TO_COME, OP_MSG, FrameReader, parse
 from psdb_wire.server import Server
-from psdb_wire.states import Peer
+from psdb_wire.states import PeerKind
 
 LOOPS = pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 
@@ -63,7 +63,7 @@ def test_a_client_that_does_not_read_is_not_served_on(world, ping, run):
         port = await server.listen("127.0.0.1", 0)
         reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1 << 16)
         writer.write(ping(0))
-        await until(lambda: server.connections and server.connections[0].kind is Peer.CLIENT)
+        await until(lambda: server.connections and server.connections[0].kind is PeerKind.CLIENT)
         count, size = 40, 1_000_000
         stream = b"".join(ping(i, size=size) for i in range(1, count + 1))
         writer.write(stream)

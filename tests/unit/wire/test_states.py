@@ -13,7 +13,7 @@ from psdb_wire import states
 from psdb_wire.connection import Connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.server import Server, ServerConnection
-from psdb_wire.states import CLOSE, CLOSED, CLOSING, IDLE, LOSE, PHASES, Peer
+from psdb_wire.states import CLOSE, CLOSED, CLOSING, IDLE, LOSE, PHASES, PeerKind
 from support.logs import ListLog
 
 EMPTY = bson.encode({})
@@ -23,7 +23,7 @@ def test_the_table_is_described() -> None:
     """The docstring's rows are those of the code, and say the same of them."""
     row = re.compile(r"^\| `([A-Z]+)` \| ([^|]*) \| ([^|]*) \| ([^|]*) \|$", re.MULTILINE)
     rows = row.findall(states.__doc__)
-    assert [name for name, *_ in rows] == [*Peer.__members__, *(p.name.upper() for p in PHASES)]
+    assert [name for name, *_ in rows] == [*PeerKind.__members__, *(p.name.upper() for p in PHASES)]
     for (_name, _what, bytes_that_come, starts), phase in zip(rows[3:], PHASES, strict=True):
         assert phase.starts == (starts != "nothing")
         if bytes_that_come != "none come":
@@ -45,9 +45,9 @@ def test_each_phase_can_be_reached_and_left() -> None:
 
 def test_a_server_stays_one() -> None:
     connection = Connection(1)
-    for kind in (Peer.CLIENT, Peer.SERVER, Peer.CLIENT):
+    for kind in (PeerKind.CLIENT, PeerKind.SERVER, PeerKind.CLIENT):
         connection.greeted(kind)
-    assert connection.kind is Peer.SERVER
+    assert connection.kind is PeerKind.SERVER
 
 
 class Handler:
