@@ -31,9 +31,7 @@ from sides import Side, timed
 
 from support.servers import Server
 
-OPERATIONS = {
-    "ping": 200, "find_one": 200, "insert_one": 100, "update_one": 100, "insert_many": 2,
-}
+OPERATIONS = {"ping": 200, "find_one": 200, "insert_one": 100, "update_one": 100, "insert_many": 2}
 """Calls in a round."""
 ROUNDS = 60
 DRAWS = 4000

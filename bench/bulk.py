@@ -75,8 +75,18 @@ def import_(cluster: Cluster, c: Any) -> Callable[[], Any]:
     path = cluster.dbpath.with_suffix(".jsonl")
     path.write_text("".join(json.dumps(row) + "\n" for row in ROWS))
     words = [
-        cluster.python, "-m", "psdb", "import", "--uri", cluster.uri, "-d", c.database.name,
-        "-c", c.name, "--file", str(path),
+        cluster.python,
+        "-m",
+        "psdb",
+        "import",
+        "--uri",
+        cluster.uri,
+        "-d",
+        c.database.name,
+        "-c",
+        c.name,
+        "--file",
+        str(path),
     ]
     return partial(subprocess.run, words, check=True, capture_output=True, cwd=cluster.checkout)
 
@@ -123,8 +133,10 @@ def migrate(_cluster: Cluster, c: Any) -> Callable[[], Any]:
 
 LOADS: dict[tuple[str, ...], dict[str, Load]] = {
     ("--logpath", "{}.log"): {
-        "`insert_many`": insert_many, "`insert_many` with an index": insert_indexed,
-        "`bulkWrite`": bulk_write, "`psdb import`": import_,
+        "`insert_many`": insert_many,
+        "`insert_many` with an index": insert_indexed,
+        "`bulkWrite`": bulk_write,
+        "`psdb import`": import_,
         **({"`mongorestore`": restore} if RESTORE else {}),
     },
     ("--replset", "rs0", "--replicas", "3"): {"a member catches up": catch_up},
@@ -156,10 +168,13 @@ def main() -> None:
         with ExitStack() as stack:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             clusters = [
-                stack.enter_context(Cluster(
-                    folder / name, *(one.format(folder / name) for one in flags),
-                    checkout=Path(tree),
-                ))
+                stack.enter_context(
+                    Cluster(
+                        folder / name,
+                        *(one.format(folder / name) for one in flags),
+                        checkout=Path(tree),
+                    )
+                )
                 for name, tree in trees.items()
             ]
             for what, load in loads.items():

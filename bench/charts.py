@@ -51,7 +51,12 @@ def _number(value: float) -> str:
 
 
 def line_chart(
-    title: str, x_name: str, y_name: str, series: Series, *, log_x: bool = False,
+    title: str,
+    x_name: str,
+    y_name: str,
+    series: Series,
+    *,
+    log_x: bool = False,
     log_y: bool = False,
 ) -> str:
     """Draw one line per series; return the SVG."""

@@ -46,8 +46,15 @@ class Member:
         self.host = f"127.0.0.1:{port}"
         self.log = folder / f"m{number}.log"
         self.arguments = [
-            "shardsvr", "--dbpath", str(self.path), "--replSet", "rs0", "--port", str(port),
-            "--oplogSize", str(oplog),
+            "shardsvr",
+            "--dbpath",
+            str(self.path),
+            "--replSet",
+            "rs0",
+            "--port",
+            str(port),
+            "--oplogSize",
+            str(oplog),
         ]
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -73,9 +80,11 @@ class Member:
             return {"cpu_ms": 0, "wall_ms": 0}
         worst = max(rows, key=lambda row: row["cpu"])
         return {
-            "cpu_ms": worst["cpu"], "wall_ms": max(row["wall"] for row in rows),
+            "cpu_ms": worst["cpu"],
+            "wall_ms": max(row["wall"] for row in rows),
             "turns_above_50_ms_of_cpu": sum(row["cpu"] > 50 for row in rows),
-            "gc_ms": worst["gc"], "seen": worst["seen"],
+            "gc_ms": worst["gc"],
+            "seen": worst["seen"],
         }
 
 
@@ -173,9 +182,11 @@ def _measured(way: str, members: list[Member], megabytes: int) -> dict[str, Any]
     text = absent.log.read_text(encoding="utf-8")
     assert ("Installing a snapshot" in text) == (way == "by files"), "it came another way"
     return {
-        "megabytes": megabytes, "seconds": round(came - began, 1),
+        "megabytes": megabytes,
+        "seconds": round(came - began, 1),
         "writes_per_second": {
-            "alone": round(before / BASE_SECONDS), "coming_back": round(written / (came - began)),
+            "alone": round(before / BASE_SECONDS),
+            "coming_back": round(written / (came - began)),
         },
         "longest_turn": {"alone": base, "coming_back": back},
     }

@@ -44,6 +44,7 @@ def looking_up(c: Any) -> Any:
 
 def rate(uri: str, work: Work) -> float:
     """Return the requests a second of all clients."""
+
     def client(_: int) -> int:
         count = 0
         while time.monotonic() < began + SECONDS:

@@ -61,6 +61,7 @@ _OPEN: list[RawClient] = []
 
 def connections(server: Server, _side: Side, count: int) -> Figures:
     """Open connections and leave them open; microseconds a connection."""
+
     def connect() -> None:
         _OPEN.append(RawClient(("127.0.0.1", server.port)))
         _OPEN[-1].command({"hello": 1, "$db": "admin"})

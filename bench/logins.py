@@ -41,7 +41,8 @@ def login_ms(server: Server) -> float:
 def main() -> None:
     """Measure, and write the results."""
     with (
-        tempfile.TemporaryDirectory() as folder, Server.up(Path(folder, "open")) as plain,
+        tempfile.TemporaryDirectory() as folder,
+        Server.up(Path(folder, "open")) as plain,
         Server.up(Path(folder, "closed"), "--auth") as closed,
     ):
         with MongoClient(closed.uri) as first:

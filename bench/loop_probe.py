@@ -52,8 +52,11 @@ class Probe:
         wall, used = now - self._at - PERIOD, cpu - self._cpu
         if used > LONG or wall > 2 * LONG:
             line = {
-                "at": now, "cpu": round(used * 1000, 1), "wall": round(wall * 1000, 1),
-                "gc": round(self._collected * 1000, 1), "seen": self._seen,
+                "at": now,
+                "cpu": round(used * 1000, 1),
+                "wall": round(wall * 1000, 1),
+                "gc": round(self._collected * 1000, 1),
+                "seen": self._seen,
             }
             self._out.write(json.dumps(line) + "\n")
             self._out.flush()
@@ -74,9 +77,12 @@ class Probe:
             if time.monotonic() - self._at > LOOK_AFTER and len(self._seen) < 5:
                 frame = sys._current_frames().get(self._thread)  # noqa: SLF001
                 stack = traceback.extract_stack(frame)[-8:]
-                self._seen.append(" < ".join(
-                    f"{Path(one.filename).stem}:{one.lineno} {one.name}" for one in reversed(stack)
-                ))
+                self._seen.append(
+                    " < ".join(
+                        f"{Path(one.filename).stem}:{one.lineno} {one.name}"
+                        for one in reversed(stack)
+                    )
+                )
 
 
 def main() -> int:

@@ -44,6 +44,7 @@ BATCH: Final = 10_000
 def rounds(count: int, size: int, rest: float) -> dict[str, Any]:
     """Return the resident MiB at the start, after each round, and after a rest."""
     with tempfile.TemporaryDirectory() as folder, Server.up(Path(folder) / "data") as server:
+
         def resident() -> int:
             return round(server.resident_bytes() / 2**20)
 
@@ -80,7 +81,8 @@ def collections(documents: int) -> dict[str, Any]:
         return max((row["gc"] for row in rows if since < row["at"] < until), default=0.0)
 
     return {
-        "documents": documents, "loading_ms": longest(began, loaded),
+        "documents": documents,
+        "loading_ms": longest(began, loaded),
         "using_ms": longest(loaded, used),
     }
 

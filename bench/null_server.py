@@ -43,10 +43,7 @@ _HELLO = bson.encode(
 _OK = bson.encode({"ok": 1.0})
 _DOCUMENT = {"_id": 1, "name": "a name", "value": 12345, "tags": ["a", "b"], "nested": {"x": 1.5}}
 _CURSOR = bson.encode(
-    {
-        "cursor": {"firstBatch": [_DOCUMENT], "id": bson.Int64(0), "ns": "bench.c"},
-        "ok": 1.0,
-    }
+    {"cursor": {"firstBatch": [_DOCUMENT], "id": bson.Int64(0), "ns": "bench.c"}, "ok": 1.0}
 )
 _INSERTED = bson.encode({"n": 1, "ok": 1.0})
 
@@ -63,7 +60,8 @@ _REPLIES = {
 _TIME = bson.Timestamp(1_700_000_000, 1)
 _TIMES = {
     "$clusterTime": {
-        "clusterTime": _TIME, "signature": {"hash": bytes(20), "keyId": bson.Int64(0)},
+        "clusterTime": _TIME,
+        "signature": {"hash": bytes(20), "keyId": bson.Int64(0)},
     },
     "operationTime": _TIME,
 }

@@ -50,16 +50,38 @@ READS: dict[str, Callable[[Any], Any]] = {
         {"title": {"$regex": "7$"}, "size.pages": {"$lt": 400}}
     ),
     "read all": lambda c: list(c.find()),
-    "`$match` and `$group`": lambda c: list(c.aggregate([
-        {"$match": {"price": {"$gte": 500}}},
-        {"$group": {"_id": "$size.form", "sum": {"$sum": "$price"}, "last": {"$max": "$shelf"}}},
-    ])),
+    "`$match` and `$group`": lambda c: list(
+        c.aggregate(
+            [
+                {"$match": {"price": {"$gte": 500}}},
+                {
+                    "$group": {
+                        "_id": "$size.form",
+                        "sum": {"$sum": "$price"},
+                        "last": {"$max": "$shelf"},
+                    }
+                },
+            ]
+        )
+    ),
     "top 10": lambda c: list(c.find().sort([("price", -1), ("_id", 1)]).limit(10)),
-    "`$lookup` for 1,000": lambda c: list(c.aggregate([
-        {"$match": {"shelf": {"$lt": 50}}},
-        {"$lookup": {"from": "shelves", "localField": "shelf", "foreignField": "_id", "as": "on"}},
-        {"$unwind": "$on"}, {"$sortByCount": "$on.room"},
-    ])),
+    "`$lookup` for 1,000": lambda c: list(
+        c.aggregate(
+            [
+                {"$match": {"shelf": {"$lt": 50}}},
+                {
+                    "$lookup": {
+                        "from": "shelves",
+                        "localField": "shelf",
+                        "foreignField": "_id",
+                        "as": "on",
+                    }
+                },
+                {"$unwind": "$on"},
+                {"$sortByCount": "$on.room"},
+            ]
+        )
+    ),
 }
 
 
@@ -71,8 +93,12 @@ def fill(side: Side) -> bool:
     side.db.shelves.insert_many({"_id": n, "room": f"room {n}"} for n in range(50))
     side.db.books.insert_many(
         {
-            "_id": n, "shelf": n % 1000, "price": n * 13 % 9973, "title": f"book {n}",
-            "marks": [n % 3, n % 11], "size": {"form": f"form {n % 50}", "pages": n % 800},
+            "_id": n,
+            "shelf": n % 1000,
+            "price": n * 13 % 9973,
+            "title": f"book {n}",
+            "marks": [n % 3, n % 11],
+            "size": {"form": f"form {n % 50}", "pages": n % 800},
         }
         for n in range(DOCUMENTS)
     )

@@ -361,7 +361,9 @@ def main() -> None:
         known = [one["times_faster"] for one in results.values() if "times_faster" in one]
         print(f"mongomock: {min(known)} to {max(known)} times slower (aim {MOCK_AIM})")
         results["mongomock"] = {
-            "version": MOCK, "documents": MOCKED // share, "least_times_faster": min(known),
+            "version": MOCK,
+            "documents": MOCKED // share,
+            "least_times_faster": min(known),
             "median_times_faster": statistics.median(known),
         }
     if not options.quick:

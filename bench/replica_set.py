@@ -84,7 +84,8 @@ def measure() -> dict[str, dict[str, float]]:
         with one, three:
             sides = {
                 "null server": f"mongodb://127.0.0.1:{port}/",
-                "one member": one.uri, "three members": three.uri,
+                "one member": one.uri,
+                "three members": three.uri,
             }
             for _ in range(ROUNDS):
                 for clients in CLIENTS:
@@ -92,9 +93,7 @@ def measure() -> dict[str, dict[str, float]]:
                         kind = f"insert_one, {clients} clients"
                         found.setdefault(kind, {}).setdefault(side, []).append(rate(uri, clients))
                 for side, uri in sides.items():
-                    found.setdefault("insert_many", {}).setdefault(side, []).append(
-                        batch_rate(uri)
-                    )
+                    found.setdefault("insert_many", {}).setdefault(side, []).append(batch_rate(uri))
     null.terminate()
     return {
         kind: {side: statistics.median(rates) for side, rates in sides.items()}
@@ -108,8 +107,10 @@ def show(results: dict[str, dict[str, float]]) -> None:
     print("|---|--:|--:|--:|--:|")
     for kind, sides in results.items():
         one, three = sides["one member"], sides["three members"]
-        print(f"| {kind} | {one:,.0f}/s | {three:,.0f}/s | {three / one:.2f} "
-              f"| {sides['null server'] / one:.1f} |")
+        print(
+            f"| {kind} | {one:,.0f}/s | {three:,.0f}/s | {three / one:.2f} "
+            f"| {sides['null server'] / one:.1f} |"
+        )
 
 
 # -- the picture ---------------------------------------------------------------------------------
@@ -138,10 +139,13 @@ def picture(rows: list[dict[str, Any]]) -> str:
         '<text x="10" y="20" font-weight="bold">Seconds without a successful fresh write</text>',
     ]
     for second in range(int(SECONDS_MAX) + 1):
-        parts.append(f'<line x1="{x(second):.0f}" y1="{TOP}" x2="{x(second):.0f}" '
-                     f'y2="{height - 34}" stroke="#ddd"/>')
-        parts.append(f'<text x="{x(second):.0f}" y="{height - 18}" '
-                     f'text-anchor="middle">{second}</text>')
+        parts.append(
+            f'<line x1="{x(second):.0f}" y1="{TOP}" x2="{x(second):.0f}" '
+            f'y2="{height - 34}" stroke="#ddd"/>'
+        )
+        parts.append(
+            f'<text x="{x(second):.0f}" y="{height - 18}" text-anchor="middle">{second}</text>'
+        )
     for number, (kind, seconds) in enumerate(kinds.items()):
         y = TOP + ROW * number + ROW / 2
         parts.append(f'<text x="10" y="{y - 2:.0f}">{kind}</text>')
@@ -151,8 +155,10 @@ def picture(rows: list[dict[str, Any]]) -> str:
             for value in seconds
         ]
         middle = x(statistics.median(seconds))
-        parts.append(f'<line x1="{middle:.1f}" y1="{y - 12:.0f}" x2="{middle:.1f}" '
-                     f'y2="{y + 12:.0f}" stroke="#b03030" stroke-width="2"/>')
+        parts.append(
+            f'<line x1="{middle:.1f}" y1="{y - 12:.0f}" x2="{middle:.1f}" '
+            f'y2="{y + 12:.0f}" stroke="#b03030" stroke-width="2"/>'
+        )
     return "\n".join([*parts, "</svg>"]) + "\n"
 
 

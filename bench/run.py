@@ -36,7 +36,10 @@ ROUNDS = 150
 SCAN_DOCUMENTS = 100_000
 MEMORY = Path("/dev/shm")
 GATES = {
-    "ping": "1.15", "find_one": "1.3", "insert_5000": "4", "insert_in_memory": "1.6",
+    "ping": "1.15",
+    "find_one": "1.3",
+    "insert_5000": "4",
+    "insert_in_memory": "1.6",
     "insert_one": "1.6 without the sync",
 }
 
@@ -85,7 +88,10 @@ def measure_on_disk(null: Side, psdb: Side, folder: Path, rounds: int) -> dict[s
     null_us, syncing_us, psdb_us = map(statistics.median, zip(*seen, strict=True))
     sync_us = syncing_us - null_us
     return {
-        "null_us": null_us, "psdb_us": psdb_us, "ratio": psdb_us / null_us, "sync_us": sync_us,
+        "null_us": null_us,
+        "psdb_us": psdb_us,
+        "ratio": psdb_us / null_us,
+        "sync_us": sync_us,
         "ratio_without_sync": (psdb_us - sync_us) / null_us,
     }
 
@@ -141,8 +147,19 @@ def measure_start(folder: Path) -> dict[str, float]:
         log = (folder / "start.log").open("ab")
         begin = time.perf_counter()
         server.process = subprocess.Popen(
-            [sys.executable, "-m", "psdb", "up", "--dbpath", str(server.dbpath),
-             "--port", str(port)], stdout=log, stderr=log, cwd=ROOT,
+            [
+                sys.executable,
+                "-m",
+                "psdb",
+                "up",
+                "--dbpath",
+                str(server.dbpath),
+                "--port",
+                str(port),
+            ],
+            stdout=log,
+            stderr=log,
+            cwd=ROOT,
         )
         while not answers(port):
             time.sleep(0.002)
@@ -200,7 +217,10 @@ def main() -> None:
                 null, psdb = Side(null_port), Side(server.port)
                 psdb.fill()
                 for operation, count in (
-                    ("ping", 100), ("find_one", 100), ("insert_many", 1), ("insert_5000", 1),
+                    ("ping", 100),
+                    ("find_one", 100),
+                    ("insert_many", 1),
+                    ("insert_5000", 1),
                 ):
                     results[operation] = measure(null, psdb, operation, count, rounds)
                 results["insert_one"] = measure_on_disk(null, psdb, folder, rounds)

@@ -132,8 +132,9 @@ def routed_against_direct() -> dict[str, Any]:
         direct.insert_many({"_id": n, "v": n % 100, "pad": PAD} for n in range(DOCUMENTS))
         operations: dict[str, Callable[[Any], Callable[[int], Any]]] = {
             "find_one": lambda c: lambda n: c.find_one({"_id": n % DOCUMENTS}),
-            "update_one": lambda c: lambda n: c.update_one(
-                {"_id": n % DOCUMENTS}, {"$set": {"v": -n}}),
+            "update_one": lambda c: (
+                lambda n: c.update_one({"_id": n % DOCUMENTS}, {"$set": {"v": -n}})
+            ),
             "insert_one": lambda c: lambda n: c.insert_one({"_id": f"{c.name}{n}", "pad": PAD}),
         }
         for name, make in operations.items():
@@ -143,7 +144,9 @@ def routed_against_direct() -> dict[str, Any]:
             calls = 5 * 300 + 1
             straight = mean_us(make(direct), 300)
             figures[name] = {
-                "routed_us": through, "direct_us": straight, "ratio": through / straight,
+                "routed_us": through,
+                "direct_us": straight,
+                "ratio": through / straight,
                 "router_cpu_us": (after["router"] - before["router"]) / calls * 1e6,
                 "shard_cpu_us": (after["shards"] - before["shards"]) / calls * 1e6,
             }
@@ -211,9 +214,9 @@ def scatter_gather(counts: tuple[int, ...]) -> dict[str, dict[str, float]]:
             figures[str(count)] = {
                 "find_100_us": found,
                 "sorted_top_10_us": mean_us(
-                    lambda _, c=c: list(c.find({}, {"pad": 0}).sort("_id", -1).limit(10)), 20),
-                "group_us": mean_us(
-                    lambda _, c=c: list(c.aggregate(GROUP)), 5),
+                    lambda _, c=c: list(c.find({}, {"pad": 0}).sort("_id", -1).limit(10)), 20
+                ),
+                "group_us": mean_us(lambda _, c=c: list(c.aggregate(GROUP)), 5),
                 "router_cpu_us": (after["router"] - before["router"]) / 101 * 1e6,
                 "shard_cpu_us": (after["shards"] - before["shards"]) / 101 * 1e6,
             }
@@ -252,7 +255,9 @@ def load(ports: list[int], clients: int, seconds: float) -> dict[str, float]:
     at = lambda part: latencies[min(len(latencies) - 1, int(len(latencies) * part))] * 1000  # noqa: E731
     return {
         "operations_per_second": len(latencies) / seconds,
-        "p50_ms": at(0.5), "p95_ms": at(0.95), "p99_ms": at(0.99),
+        "p50_ms": at(0.5),
+        "p95_ms": at(0.95),
+        "p99_ms": at(0.99),
     }
 
 
@@ -283,84 +288,157 @@ def write_page(results: dict[str, Any]) -> None:
     """Write docs/scale.md and its pictures from the results."""
     pictures = ROOT / "docs/pictures"
     rising = results["rising_load"]
-    for figure, name in (("operations_per_second", "operations a second"), ("p50_ms", "median, ms"),
-                         ("p99_ms", "99th percentile, ms")):
+    for figure, name in (
+        ("operations_per_second", "operations a second"),
+        ("p50_ms", "median, ms"),
+        ("p99_ms", "99th percentile, ms"),
+    ):
         svg = charts.line_chart(
-            f"Half reads, half writes: {name}", "clients", name,
-            {f"{count} shard{'s' * (count != '1')}": [
-                (float(clients), row[figure]) for clients, row in rows.items()
-            ] for count, rows in rising.items()},
+            f"Half reads, half writes: {name}",
+            "clients",
+            name,
+            {
+                f"{count} shard{'s' * (count != '1')}": [
+                    (float(clients), row[figure]) for clients, row in rows.items()
+                ]
+                for count, rows in rising.items()
+            },
             log_x=True,
         )
         charts.write(pictures / f"scale-{figure.replace('_', '-')}.svg", svg)
     scatter = results["scatter_gather"]
-    charts.write(pictures / "scale-scatter.svg", charts.line_chart(
-        "Queries that all shards answer", "shards", "ms",
-        {name: [(float(count), row[key] / 1000) for count, row in scatter.items()]
-         for name, key in (("find, 100 documents", "find_100_us"), ("top 10", "sorted_top_10_us"),
-                           ("$group", "group_us"))},
-    ))
-    charts.write(pictures / "scale-chunks.svg", charts.line_chart(
-        "One operation by the number of chunks", "chunks", "ms",
-        {name: [(float(n), row[key] / divisor) for n, row in results["chunks"].items()]
-         for name, key, divisor in (
-             ("targeted find_one", "find_us", 1000), ("split", "split_ms", 1),
-             ("moveRange", "move_ms", 1), ("find with old routing", "refresh_ms", 1),
-         )}, log_x=True,
-    ))
+    charts.write(
+        pictures / "scale-scatter.svg",
+        charts.line_chart(
+            "Queries that all shards answer",
+            "shards",
+            "ms",
+            {
+                name: [(float(count), row[key] / 1000) for count, row in scatter.items()]
+                for name, key in (
+                    ("find, 100 documents", "find_100_us"),
+                    ("top 10", "sorted_top_10_us"),
+                    ("$group", "group_us"),
+                )
+            },
+        ),
+    )
+    charts.write(
+        pictures / "scale-chunks.svg",
+        charts.line_chart(
+            "One operation by the number of chunks",
+            "chunks",
+            "ms",
+            {
+                name: [(float(n), row[key] / divisor) for n, row in results["chunks"].items()]
+                for name, key, divisor in (
+                    ("targeted find_one", "find_us", 1000),
+                    ("split", "split_ms", 1),
+                    ("moveRange", "move_ms", 1),
+                    ("find with old routing", "refresh_ms", 1),
+                )
+            },
+            log_x=True,
+        ),
+    )
     (ROOT / "docs/scale.md").write_text(_page(results) + _growth(pictures), encoding="utf-8")
 
 
 def _growth(pictures: Path) -> str:
     """Draw the results of `growth.py`, and return their section."""
-    parts = ["""
+    parts = [
+        """
 ## Ten times as much in one process
 
 `.venv/bin/python bench/growth.py`, against `psdb up`. Microseconds and bytes of memory are for each
 document, collection or connection; `find_one` and `insert_one` are single requests beside them.
-Rows are measured one after the other, so the machine's own changes of speed are in them."""]
+Rows are measured one after the other, so the machine's own changes of speed are in them."""
+    ]
     found = json.loads((ROOT / "bench/growth.json").read_text())
     for name, rows in found.items():
-        parts.append(_table([name, *next(iter(rows.values()))], [
-            [f"{value:,}" for value in (int(count), *row.values())] for count, row in rows.items()
-        ]))
-    charts.write(pictures / "scale-growth.svg", charts.line_chart(
-        "What one more costs", "how many there are", "µs",
-        {name: [(float(count), next(iter(row.values()))) for count, row in rows.items()]
-         for name, rows in found.items()}, log_x=True, log_y=True,
-    ))
+        parts.append(
+            _table(
+                [name, *next(iter(rows.values()))],
+                [
+                    [f"{value:,}" for value in (int(count), *row.values())]
+                    for count, row in rows.items()
+                ],
+            )
+        )
+    charts.write(
+        pictures / "scale-growth.svg",
+        charts.line_chart(
+            "What one more costs",
+            "how many there are",
+            "µs",
+            {
+                name: [(float(count), next(iter(row.values()))) for count, row in rows.items()]
+                for name, rows in found.items()
+            },
+            log_x=True,
+            log_y=True,
+        ),
+    )
     return "\n\n".join([*parts, "![growth](pictures/scale-growth.svg)\n"])
 
 
 def _page(results: dict[str, Any]) -> str:
     routed = _table(
         ["operation", "routed", "direct", "ratio", "router's CPU", "shard's CPU"],
-        [[f"`{name}`", f"{row['routed_us']:.0f} µs", f"{row['direct_us']:.0f} µs",
-          f"{row['ratio']:.2f}", f"{row['router_cpu_us']:.0f} µs", f"{row['shard_cpu_us']:.0f} µs"]
-         for name, row in results["routed"].items()],
+        [
+            [
+                f"`{name}`",
+                f"{row['routed_us']:.0f} µs",
+                f"{row['direct_us']:.0f} µs",
+                f"{row['ratio']:.2f}",
+                f"{row['router_cpu_us']:.0f} µs",
+                f"{row['shard_cpu_us']:.0f} µs",
+            ]
+            for name, row in results["routed"].items()
+        ],
     )
     chunks = _table(
         ["chunks", "to create", "`find_one`", "split", "move", "find with old routing"],
-        [[f"{int(n):,}", f"{row['create_ms']:.0f} ms", f"{row['find_us']:.0f} µs",
-          *(f"{row[key]:.1f} ms" for key in ("split_ms", "move_ms", "refresh_ms"))]
-         for n, row in results["chunks"].items()],
+        [
+            [
+                f"{int(n):,}",
+                f"{row['create_ms']:.0f} ms",
+                f"{row['find_us']:.0f} µs",
+                *(f"{row[key]:.1f} ms" for key in ("split_ms", "move_ms", "refresh_ms")),
+            ]
+            for n, row in results["chunks"].items()
+        ],
     )
     scatter = _table(
         ["shards", "find, 100 documents", "top 10", "`$group`", "router's CPU", "shards' CPU"],
-        [[n, *(f"{row[key] / 1000:.1f} ms" for key in
-               ("find_100_us", "sorted_top_10_us", "group_us")),
-          *(f"{row[key] / 1000:.2f} ms" for key in ("router_cpu_us", "shard_cpu_us"))]
-         for n, row in results["scatter_gather"].items()],
+        [
+            [
+                n,
+                *(
+                    f"{row[key] / 1000:.1f} ms"
+                    for key in ("find_100_us", "sorted_top_10_us", "group_us")
+                ),
+                *(f"{row[key] / 1000:.2f} ms" for key in ("router_cpu_us", "shard_cpu_us")),
+            ]
+            for n, row in results["scatter_gather"].items()
+        ],
     )
     rising = _table(
         ["shards", "clients", "operations/s", "median", "95 %", "99 %"],
-        [[shards, clients, f"{row['operations_per_second']:,.0f}",
-          *(f"{row[key]:.1f} ms" for key in ("p50_ms", "p95_ms", "p99_ms"))]
-         for shards, rows in results["rising_load"].items() for clients, row in rows.items()],
+        [
+            [
+                shards,
+                clients,
+                f"{row['operations_per_second']:,.0f}",
+                *(f"{row[key]:.1f} ms" for key in ("p50_ms", "p95_ms", "p99_ms")),
+            ]
+            for shards, rows in results["rising_load"].items()
+            for clients, row in rows.items()
+        ],
     )
     return f"""# How a cluster scales
 
-Written by `make bench-scale` ({results['cores']} cores, which config server, shards, routers and
+Written by `make bench-scale` ({results["cores"]} cores, which config server, shards, routers and
 clients share: with all cores busy, more shards cannot give more). Compare figures of one run only.
 
 ## Through the router, and straight to the shard
@@ -407,7 +485,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=3.0, help="length of each load step")
     parser.add_argument("--page", action="store_true", help="only write the page from the results")
     parser.add_argument(
-        "--quick", action="store_true",
+        "--quick",
+        action="store_true",
         help="less of everything, to see that it runs; prints its results and writes nothing",
     )
     options = parser.parse_args()
@@ -426,8 +505,11 @@ def main() -> None:
 
 
 def measure(
-    chunks: tuple[int, ...], scattered: tuple[int, ...], shards: tuple[int, ...],
-    clients: tuple[int, ...], seconds: float,
+    chunks: tuple[int, ...],
+    scattered: tuple[int, ...],
+    shards: tuple[int, ...],
+    clients: tuple[int, ...],
+    seconds: float,
 ) -> dict[str, Any]:
     """Measure everything, telling how far it is."""
     parts: dict[str, Callable[[], Any]] = {

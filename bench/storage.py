@@ -107,16 +107,15 @@ def restart(server: Server) -> dict[str, Any]:
     loaded = next(line["attr"] for line in reversed(lines) if line.get("id") == 7100002)
     seconds = max(loaded["seconds"], 0.001)
     return {
-        "seconds": seconds, "until_answer_seconds": answered,
+        "seconds": seconds,
+        "until_answer_seconds": answered,
         "documents_per_second": loaded["documents"] / seconds,
     }
 
 
 def measure(folder: Path, count: int, cache_mb: int, *, indexed: bool) -> dict[str, Any]:
     """Go through all of it with so many documents."""
-    server = Server(
-        ["shardsvr", "--dbpath", str(folder), "--cacheSizeMB", str(cache_mb)], folder
-    )
+    server = Server(["shardsvr", "--dbpath", str(folder), "--cacheSizeMB", str(cache_mb)], folder)
     restart(server)
     try:
         client: MongoClient[Any] = MongoClient(server.uri, directConnection=True)
@@ -160,7 +159,10 @@ def main() -> None:
             found["reference_seconds"] = reference()
             results[f"{count} documents, {'one index' if indexed else 'no index'}"] = found
     commit = subprocess.run(
-        ["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True,
+        ["git", "rev-parse", "--short", "HEAD"],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
         check=False,
     ).stdout.strip()
     results["commit"] = commit

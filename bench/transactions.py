@@ -73,6 +73,7 @@ def on_one_shard(folder: Path) -> dict[str, Any]:
 
 def with_open_ones(cluster: Cluster, client: Client) -> dict[str, float]:
     """Return what 1,000 open transactions take, and a plain insert before and beside them."""
+
     def plain() -> None:
         client.bench.c.insert_one({"k": 1, "name": "Ada"})
 
@@ -87,8 +88,10 @@ def with_open_ones(cluster: Cluster, client: Client) -> dict[str, float]:
     for session in sessions:
         session.end_session()
     return {
-        "transactions": OPEN, "kib_each": round(memory / OPEN / 1024, 1),
-        "before_us": round(before_us), "beside_us": round(beside_us),
+        "transactions": OPEN,
+        "kib_each": round(memory / OPEN / 1024, 1),
+        "before_us": round(before_us),
+        "beside_us": round(beside_us),
     }
 
 

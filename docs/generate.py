@@ -80,9 +80,7 @@ PARTLY: Final[dict[str, dict[str, str]]] = {
         "setParameter": "the parameters PSDB has",
         "updateSearchIndex": "answers as a server without Atlas Search does",
     },
-    "expressions": {
-        "$meta": "`sortKey` in `find` only; `indexKey` not of multikey indexes",
-    },
+    "expressions": {"$meta": "`sortKey` in `find` only; `indexKey` not of multikey indexes"},
     "index_options": {
         "commitQuorum": "checked; each member of a set builds the index when it applies its entry",
         "storageEngine": "checked to be an object, then without effect",
@@ -108,58 +106,141 @@ PARTLY: Final[dict[str, dict[str, str]]] = {
 
 BY_HAND: Final[dict[str, tuple[str, ...]]] = {
     "auth": (
-        "SCRAM-SHA-256", "SCRAM-SHA-1", "MONGODB-X509", "keyFile / internal authentication",
-        "enforced authorization", "localhost exception",
+        "SCRAM-SHA-256",
+        "SCRAM-SHA-1",
+        "MONGODB-X509",
+        "keyFile / internal authentication",
+        "enforced authorization",
+        "localhost exception",
         "built-in database roles (read, readWrite, dbAdmin, userAdmin, dbOwner)",
         "built-in cluster roles (clusterAdmin, clusterManager, clusterMonitor, hostManager)",
-        "all-database roles and root", "backup and restore roles", "user-defined roles",
-        "authenticationRestrictions", "speculative authentication",
+        "all-database roles and root",
+        "backup and restore roles",
+        "user-defined roles",
+        "authenticationRestrictions",
+        "speculative authentication",
     ),
     "change_streams": (
-        "insert", "update", "replace", "delete", "drop", "rename", "dropDatabase", "invalidate",
-        "create", "createIndexes", "dropIndexes", "modify", "resumeAfter", "startAfter",
-        "updateDescription.truncatedArrays", "disambiguatedPaths", "wallTime",
-        "shardCollection", "reshardCollection", "refineCollectionShardKey",
-        "postBatchResumeToken", "error label ResumableChangeStreamError",
+        "insert",
+        "update",
+        "replace",
+        "delete",
+        "drop",
+        "rename",
+        "dropDatabase",
+        "invalidate",
+        "create",
+        "createIndexes",
+        "dropIndexes",
+        "modify",
+        "resumeAfter",
+        "startAfter",
+        "updateDescription.truncatedArrays",
+        "disambiguatedPaths",
+        "wallTime",
+        "shardCollection",
+        "reshardCollection",
+        "refineCollectionShardKey",
+        "postBatchResumeToken",
+        "error label ResumableChangeStreamError",
     ),
     "ops": (
-        "top", "lockInfo", "connPoolStats", "logRotate", "validate", "dbHash", "compact",
-        "reIndex", "fsync and fsyncUnlock", "feature compatibility version",
-        "currentOp", "killOp", "dbStats / collStats", "$indexStats", "slow query log",
-        "log verbosity per component", "structured JSON log", "getLog global / startupWarnings",
+        "top",
+        "lockInfo",
+        "connPoolStats",
+        "logRotate",
+        "validate",
+        "dbHash",
+        "compact",
+        "reIndex",
+        "fsync and fsyncUnlock",
+        "feature compatibility version",
+        "currentOp",
+        "killOp",
+        "dbStats / collStats",
+        "$indexStats",
+        "slow query log",
+        "log verbosity per component",
+        "structured JSON log",
+        "getLog global / startupWarnings",
         "explain queryPlanner",
-        "explain executionStats", "explain allPlansExecution", "plan cache and its commands",
+        "explain executionStats",
+        "explain allPlansExecution",
+        "plan cache and its commands",
         "query settings",
         "journal / crash recovery",
         "TTL monitor",
-        "GridFS", "mongodump / mongorestore work", "mongoexport / mongoimport work",
+        "GridFS",
+        "mongodump / mongorestore work",
+        "mongoexport / mongoimport work",
     ),
     "replication": (
-        "primary election", "initial sync", "majority commit point",
-        "rollback of divergent writes", "priority", "votes", "hidden members", "tags",
-        "step-down and freeze", "flow control", "hello with hosts, setName, primary",
-        "electionId / setVersion", "lastWrite", "streaming replication",
+        "primary election",
+        "initial sync",
+        "majority commit point",
+        "rollback of divergent writes",
+        "priority",
+        "votes",
+        "hidden members",
+        "tags",
+        "step-down and freeze",
+        "flow control",
+        "hello with hosts, setName, primary",
+        "electionId / setVersion",
+        "lastWrite",
+        "streaming replication",
     ),
     "sessions_transactions": (
-        "session time-out and reaping", "retryable reads", "retryable findAndModify",
-        "snapshot isolation", "transactionLifetimeLimitSeconds", "UnknownTransactionCommitResult",
-        "write conflicts (112, TransientTransactionError)", "multi-shard transactions",
+        "session time-out and reaping",
+        "retryable reads",
+        "retryable findAndModify",
+        "snapshot isolation",
+        "transactionLifetimeLimitSeconds",
+        "UnknownTransactionCommitResult",
+        "write conflicts (112, TransientTransactionError)",
+        "multi-shard transactions",
         "coordinateCommitTransaction (two-phase commit)",
         "create collections and indexes in a transaction",
     ),
     "sharding": (
-        "ranged shard key", "hashed shard key", "compound shard key", "compound hashed shard key",
-        "shard key may be missing in a document", "unique index must hold the shard key",
-        "unsharded collections on a primary shard", "updating a document's shard key value",
-        "targeted reads and writes", "scatter-gather with merge sort",
-        "$group split into shard and merge parts", "$lookup on sharded foreign collections",
-        "shard versioning and stale-config retry", "updateOne/deleteOne without the shard key",
-        "change streams over several shards", "transactions over several shards",
-        "chunks and splitting", "chunk migration", "balancer", "balancing window", "zones",
-        "movePrimary", "refine the shard key", "add and drain a shard", "orphan clean-up",
-        "jumbo chunks", "resharding", "moveCollection / unshardCollection", "config shard",
-        "config.shards", "config.databases", "config.collections", "config.chunks", "config.tags",
-        "config.mongos", "config.changelog", "config.settings", "config.version",
+        "ranged shard key",
+        "hashed shard key",
+        "compound shard key",
+        "compound hashed shard key",
+        "shard key may be missing in a document",
+        "unique index must hold the shard key",
+        "unsharded collections on a primary shard",
+        "updating a document's shard key value",
+        "targeted reads and writes",
+        "scatter-gather with merge sort",
+        "$group split into shard and merge parts",
+        "$lookup on sharded foreign collections",
+        "shard versioning and stale-config retry",
+        "updateOne/deleteOne without the shard key",
+        "change streams over several shards",
+        "transactions over several shards",
+        "chunks and splitting",
+        "chunk migration",
+        "balancer",
+        "balancing window",
+        "zones",
+        "movePrimary",
+        "refine the shard key",
+        "add and drain a shard",
+        "orphan clean-up",
+        "jumbo chunks",
+        "resharding",
+        "moveCollection / unshardCollection",
+        "config shard",
+        "config.shards",
+        "config.databases",
+        "config.collections",
+        "config.chunks",
+        "config.tags",
+        "config.mongos",
+        "config.changelog",
+        "config.settings",
+        "config.version",
     ),
 }
 """What is supported and stands in no table, since it is no name that a client sends."""
@@ -177,9 +258,21 @@ WHY: Final[dict[str, str]] = {
 
 OF_MEMBERS: Final = (
     "applyOps",
-    "cleanupOrphaned", "cloneCollectionAsCapped", "compact", "dbHash", "lockInfo", "reIndex",
-    "replSetFreeze", "replSetGetConfig", "replSetGetStatus", "replSetInitiate", "replSetReconfig",
-    "replSetResizeOplog", "replSetStepDown", "shardingState", "top",
+    "cleanupOrphaned",
+    "cloneCollectionAsCapped",
+    "compact",
+    "dbHash",
+    "lockInfo",
+    "reIndex",
+    "replSetFreeze",
+    "replSetGetConfig",
+    "replSetGetStatus",
+    "replSetInitiate",
+    "replSetReconfig",
+    "replSetResizeOplog",
+    "replSetStepDown",
+    "shardingState",
+    "top",
 )
 """Commands that clients send to members, not to a router; MongoDB's router has none either."""
 
@@ -196,8 +289,14 @@ REMOVED: Final = {
 }
 UNLISTED: Final = {
     "commands": (
-        "analyze", "coordinateCommitTransaction", "deleteIndexes", "features",
-        "getDiagnosticData", "getShardVersion", "listSearchIndexes", "splitVector",
+        "analyze",
+        "coordinateCommitTransaction",
+        "deleteIndexes",
+        "features",
+        "getDiagnosticData",
+        "getShardVersion",
+        "listSearchIndexes",
+        "splitVector",
     ),
     "query_operators": ("$db", "$geoNear", "$id", "$ref", "$within"),
 }
@@ -223,7 +322,9 @@ class Section:
     def of(self, *states: str) -> list[tuple[str, Entry]]:
         """Return (group, entry) of the entries in some states."""
         return [
-            (group, entry) for group, entries in self.groups.items() for entry in entries
+            (group, entry)
+            for group, entries in self.groups.items()
+            for entry in entries
             if entry.state in states
         ]
 
@@ -259,9 +360,7 @@ def commands() -> dict[str, bool]:
     from psdb_server.dispatch.command import ALIASES
     from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
-    found = {
-        name: row.run is not None for name, row in (MEMBER_COMMANDS | ROUTER_COMMANDS).items()
-    }
+    found = {name: row.run is not None for name, row in (MEMBER_COMMANDS | ROUTER_COMMANDS).items()}
     for name in ROUTES:
         row = MEMBER_COMMANDS.get(name)
         found[name] = row is not None and row.run is not None
@@ -270,7 +369,8 @@ def commands() -> dict[str, bool]:
             found[name] = False
     found |= dict.fromkeys(OF_MEMBERS, True)
     return {
-        name: has for name, has in found.items()
+        name: has
+        for name, has in found.items()
         if not name.startswith("_") and (name not in ALIASES or name in ALIASES.values())
     }
 
@@ -294,16 +394,23 @@ def build(answers: Answers) -> list[Section]:
         if table is not None:
             inside = {name for names in listed["groups"].values() for name in names}
             section.groups["beyond"] += [
-                Entry(name, "beyond", "newer than 8.2; supported") for name, has in table.items()
-                if has and name not in inside and name not in listed["beyond"]
-                and name not in UNLISTED.get(key, ()) and not name.startswith("$_internal")
+                Entry(name, "beyond", "newer than 8.2; supported")
+                for name, has in table.items()
+                if has
+                and name not in inside
+                and name not in listed["beyond"]
+                and name not in UNLISTED.get(key, ())
+                and not name.startswith("$_internal")
             ]
         sections.append(section)
     return sections
 
 
 def entry_of(
-    section: str, group: str, name: str, table: Mapping[str, bool] | None,
+    section: str,
+    group: str,
+    name: str,
+    table: Mapping[str, bool] | None,
     answers: Mapping[str, str | None],
 ) -> Entry:
     """Decide on one name."""
@@ -341,13 +448,15 @@ def _check_names(catalog: Mapping[str, Any], known: Mapping[str, Mapping[str, bo
         wrong += [
             f"{key}: {name} is in the code and not in docs/catalog.json"
             for name, has in known.get(key, {}).items()
-            if name not in allowed and not name.startswith("$_internal")
+            if name not in allowed
+            and not name.startswith("$_internal")
             and not (has and key in ("accumulators", "window_operators"))
         ]
         noted = [*PARTLY.get(key, ()), *BY_HAND.get(key, ())]
         wrong += [
             f"{key}: a note on {name}, which docs/catalog.json does not have"
-            for name in noted if name not in allowed
+            for name in noted
+            if name not in allowed
         ]
     if wrong:
         raise SystemExit("\n".join(wrong))
@@ -419,7 +528,8 @@ def _section_text(section: Section) -> str:
         parts.append(_table("group", f"not yet{': ' if note else ''}{note}", rows))
     answered = [
         (code(entry.name), entry.note.removeprefix("answer: "))
-        for _group, entry in section.of("no") if _answered(entry)
+        for _group, entry in section.of("no")
+        if _answered(entry)
     ]
     if answered:
         parts.append(_table("not yet", "what PSDB answers", answered))
@@ -482,7 +592,8 @@ def main(arguments: list[str] | None = None, ask: Callable[[], Answers] = ask_ow
         README: performance.with_headline(readme, performance.headline()),
     }
     old = [
-        path for path, text in made.items()
+        path
+        for path, text in made.items()
         if not path.exists() or path.read_text(encoding="utf-8") != text
     ]
     for path in old:

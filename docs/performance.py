@@ -153,8 +153,13 @@ OPERATIONS: Final = {
 PEER: Final = "mongo-java-server"
 OURS: Final = ("PSDB", "`--durability none`")
 HEADLINE_ROWS: Final = (
-    "`find_one` by `_id`", "`insert_one`", "`insert_many` of 1,000", "find 20 by an index",
-    "count by two fields", "`$match` and `$group`", "16 clients, requests a second",
+    "`find_one` by `_id`",
+    "`insert_one`",
+    "`insert_many` of 1,000",
+    "find 20 by an index",
+    "count by two fields",
+    "`$match` and `$group`",
+    "16 clients, requests a second",
 )
 BESIDE: Final = (
     "As multiples of mongo-java-server, which keeps nothing on disk; less is better, but in the "
@@ -170,18 +175,27 @@ def read(name: str) -> Any:
 def page() -> str:
     """Return docs/performance.md."""
     results = read("results")
-    return "".join((
-        HEAD.format(machine=results["machine"]),
-        _requests(results), _processor(read("against")), _peers(read("peers")),
-        _bulk(read("bulk")), _writers(read("replica_set")),
-        _cores(read("cores")), _footprint(read("footprint")),
-        _transactions(read("transactions")), _storage(read("storage")),
-        _pipelines(read("pipelines")), _filters(read("filters")), _coming_back(read("come_back")),
-        _streams(read("streams")),
-        _copies(read("copies")),
-        _logins(read("logins")),
-        _memory(read("memory")),
-    ))
+    return "".join(
+        (
+            HEAD.format(machine=results["machine"]),
+            _requests(results),
+            _processor(read("against")),
+            _peers(read("peers")),
+            _bulk(read("bulk")),
+            _writers(read("replica_set")),
+            _cores(read("cores")),
+            _footprint(read("footprint")),
+            _transactions(read("transactions")),
+            _storage(read("storage")),
+            _pipelines(read("pipelines")),
+            _filters(read("filters")),
+            _coming_back(read("come_back")),
+            _streams(read("streams")),
+            _copies(read("copies")),
+            _logins(read("logins")),
+            _memory(read("memory")),
+        )
+    )
 
 
 def table(head: str, rows: list[list[str]]) -> str:
@@ -192,19 +206,28 @@ def table(head: str, rows: list[list[str]]) -> str:
 
 def _requests(results: Figures) -> str:
     rows = [
-        [title, f"{results[name]['null_us']:,.0f} µs", f"{results[name]['psdb_us']:,.0f} µs",
-         f"{results[name]['ratio']:.1f}"]
-        for name, title in OPERATIONS.items() if name in results
+        [
+            title,
+            f"{results[name]['null_us']:,.0f} µs",
+            f"{results[name]['psdb_us']:,.0f} µs",
+            f"{results[name]['ratio']:.1f}",
+        ]
+        for name, title in OPERATIONS.items()
+        if name in results
     ]
     start, scan, insert = results["start"], results["filtered_scan"], results["insert_one"]
-    return REQUESTS + table("operation | null server | PSDB | ratio", rows) + (
-        f"\nThe disk's `fdatasync` takes {results['disk']['fdatasync_us']:.0f} µs in a loop, and "
-        f"makes an insert into the null server {insert['sync_us']:.0f} µs longer\n(`--sync`). "
-        f"Less the latter, an insert on disk takes {insert['ratio_without_sync']:.2f} times the "
-        "null server's.\n"
-        f"A filtered scan looks at {scan['documents_per_second']:,.0f} documents a second.\n"
-        f"From the start of the process to the first answered ping it takes "
-        f"{start['seconds']:.2f} s and {start['resident_mb']:.0f} MiB.\n"
+    return (
+        REQUESTS
+        + table("operation | null server | PSDB | ratio", rows)
+        + (
+            f"\nThe disk's `fdatasync` takes {results['disk']['fdatasync_us']:.0f} µs in a loop, and "
+            f"makes an insert into the null server {insert['sync_us']:.0f} µs longer\n(`--sync`). "
+            f"Less the latter, an insert on disk takes {insert['ratio_without_sync']:.2f} times the "
+            "null server's.\n"
+            f"A filtered scan looks at {scan['documents_per_second']:,.0f} documents a second.\n"
+            f"From the start of the process to the first answered ping it takes "
+            f"{start['seconds']:.2f} s and {start['resident_mb']:.0f} MiB.\n"
+        )
     )
 
 
@@ -254,16 +277,25 @@ def _writers(results: Figures) -> str:
 
 def _transactions(results: Figures) -> str:
     rows = [
-        [f"on {name}", f"{row['plain_us'] / 1000:.1f} ms", f"{row['transaction_us'] / 1000:.1f} ms",
-         f"{row['ratio']:.1f}"]
-        for name, row in results.items() if "ratio" in row
+        [
+            f"on {name}",
+            f"{row['plain_us'] / 1000:.1f} ms",
+            f"{row['transaction_us'] / 1000:.1f} ms",
+            f"{row['ratio']:.1f}",
+        ]
+        for name, row in results.items()
+        if "ratio" in row
     ]
     idle = results["open"]
-    return TRANSACTIONS + table("inserts | plain | in a transaction | ratio", rows) + (
-        f"\n{idle['transactions']:,} transactions that are open, each with an insert, take "
-        f"{idle['kib_each']:.0f} KiB each, and\nother inserts no longer: "
-        f"{idle['before_us'] / 1000:.1f} ms before, "
-        f"{idle['beside_us'] / 1000:.1f} ms beside them.\n"
+    return (
+        TRANSACTIONS
+        + table("inserts | plain | in a transaction | ratio", rows)
+        + (
+            f"\n{idle['transactions']:,} transactions that are open, each with an insert, take "
+            f"{idle['kib_each']:.0f} KiB each, and\nother inserts no longer: "
+            f"{idle['before_us'] / 1000:.1f} ms before, "
+            f"{idle['beside_us'] / 1000:.1f} ms beside them.\n"
+        )
     )
 
 
@@ -273,18 +305,28 @@ def _storage(results: Figures) -> str:
         if "documents" not in name:
             continue
         count, rest = name.split(" documents", 1)
-        rows.append([
-            f"{int(count):,}{rest}",
-            *(f"{row[part]['seconds']:.1f} s" for part in ("load", "start", "scan_again")),
-            *(f"{row[part]['microseconds']:.0f} µs" for part in ("look_up", "look_up_resident")),
-            f"{row['scan_again']['resident_mb']:.0f} MiB", f"{row['files']['data_mb']:.0f} MiB",
-        ])
+        rows.append(
+            [
+                f"{int(count):,}{rest}",
+                *(f"{row[part]['seconds']:.1f} s" for part in ("load", "start", "scan_again")),
+                *(
+                    f"{row[part]['microseconds']:.0f} µs"
+                    for part in ("look_up", "look_up_resident")
+                ),
+                f"{row['scan_again']['resident_mb']:.0f} MiB",
+                f"{row['files']['data_mb']:.0f} MiB",
+            ]
+        )
     head = "documents | load | start | scan | look-up | of one in memory | memory | data files"
     largest = results["1000000 documents, no index"]["scan_again"]
-    return STORAGE.format(cache=results["cache_mb"]) + table(head, rows) + (
-        "\n100,000 documents fit into the bound. Of a million "
-        f"{largest['cold_records']:,} are on disk only\nwhen a scan has ended, and the next one "
-        "reads them back.\n"
+    return (
+        STORAGE.format(cache=results["cache_mb"])
+        + table(head, rows)
+        + (
+            "\n100,000 documents fit into the bound. Of a million "
+            f"{largest['cold_records']:,} are on disk only\nwhen a scan has ended, and the next one "
+            "reads them back.\n"
+        )
     )
 
 
@@ -294,10 +336,14 @@ def _pipelines(results: Figures) -> str:
         if "psdb_ms" not in row:
             continue
         faster = row.get("times_faster")
-        rows.append([
-            name, f"{row['psdb_ms']:.0f} ms", f"{row['plain_ms']:.0f} ms",
-            "has it not" if faster is None else f"{faster:,.0f} times slower",
-        ])
+        rows.append(
+            [
+                name,
+                f"{row['psdb_ms']:.0f} ms",
+                f"{row['plain_ms']:.0f} ms",
+                "has it not" if faster is None else f"{faster:,.0f} times slower",
+            ]
+        )
     other = results["mongomock"]
     text = PIPELINES.format(
         documents=other["documents"], mongomock=other["version"].replace("==", " ")
@@ -317,10 +363,14 @@ def _coming_back(results: Figures) -> str:
     rows = []
     for name, row in results.items():
         writes, turns = row["writes_per_second"], row["longest_turn"]
-        rows.append([
-            name, f"{row['seconds']:.0f} s", f"{writes['alone']} → {writes['coming_back']}",
-            f"{turns['alone']['cpu_ms']:.0f} → {turns['coming_back']['cpu_ms']:.0f} ms",
-        ])
+        rows.append(
+            [
+                name,
+                f"{row['seconds']:.0f} s",
+                f"{writes['alone']} → {writes['coming_back']}",
+                f"{turns['alone']['cpu_ms']:.0f} → {turns['coming_back']['cpu_ms']:.0f} ms",
+            ]
+        )
     megabytes = max(row["megabytes"] for row in results.values())
     return COMING_BACK.format(megabytes=megabytes) + table(
         "it catches up | in | writes a second, before → meanwhile | longest turn", rows
@@ -333,17 +383,17 @@ def _streams(results: Figures) -> str:
         for count, found in results["streams"].items()
     ]
     costs = results["write_us"]
-    head = STREAMS.format(
-        events=results["events_a_second"], alone=costs["0"], heard=costs["1"]
-    )
+    head = STREAMS.format(events=results["events_a_second"], alone=costs["0"], heard=costs["1"])
     return head + table("streams | median | 99th percentile", rows)
 
 
 def _copies(results: Figures) -> str:
     rows = [
         [
-            name, f"{one['documents_per_second']:,}",
-            f"{one['writes_before']:,} → {one['writes_meanwhile']:,}", f"{one['held_ms']:,} ms",
+            name,
+            f"{one['documents_per_second']:,}",
+            f"{one['writes_before']:,} → {one['writes_meanwhile']:,}",
+            f"{one['held_ms']:,} ms",
         ]
         for name, one in results.items()
     ]
@@ -367,8 +417,10 @@ def _memory(results: Figures) -> str:
         *([f"after round {number}", f"{rounds[number - 1]} MiB"] for number in (1, 4)),
         [f"most after rounds 5 to {len(rounds)}", f"{max(rounds[4:])} MiB"],
         ["a minute later", f"{memory['rest']} MiB"],
-        [f"longest collection while {pauses['documents']:,} documents come in",
-         f"{pauses['loading_ms']:.0f} ms"],
+        [
+            f"longest collection while {pauses['documents']:,} documents come in",
+            f"{pauses['loading_ms']:.0f} ms",
+        ],
         ["longest collection while they are used", f"{pauses['using_ms']:.0f} ms"],
     ]
     return MEMORY.format(size=f"{memory['megabytes']:.0f}") + table("`psdb up` | measured", rows)

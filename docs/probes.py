@@ -38,11 +38,20 @@ TWO: Final = "function(a, b) { return a + b; }"
 def prepare(db: Database[Any]) -> None:
     """Give the probes something to look at."""
     db.client.drop_database(db.name)
-    db.things.insert_many([
-        {"_id": 1, "a": [1, 2, 3], "at": POINT, "xy": [1, 2], "s": "one two", "n": 1,
-         "o": {"p": 1}},
-        {"_id": 2, "a": [4], "s": "three", "n": 2},
-    ])
+    db.things.insert_many(
+        [
+            {
+                "_id": 1,
+                "a": [1, 2, 3],
+                "at": POINT,
+                "xy": [1, 2],
+                "s": "one two",
+                "n": 1,
+                "o": {"p": 1},
+            },
+            {"_id": 2, "a": [4], "s": "three", "n": 2},
+        ]
+    )
     db.things.create_index([("at", "2dsphere")])
     db.things.create_index([("s", "text")])
 
@@ -70,6 +79,7 @@ def update(spec: Any, **options: Any) -> Probe:
 
 def index(*keys: tuple[str, Any], **options: Any) -> Probe:
     """Probe an index on a collection of its own."""
+
     def probe(db: Database[Any]) -> None:
         db.drop_collection("indexed")
         db.indexed.create_indexes([IndexModel(list(keys), **options)])
@@ -79,6 +89,7 @@ def index(*keys: tuple[str, Any], **options: Any) -> Probe:
 
 def create(**options: Any) -> Probe:
     """Probe an option of a new collection."""
+
     def probe(db: Database[Any]) -> None:
         db.drop_collection("created")
         db.command({"create": "created", **options})
@@ -112,6 +123,7 @@ def binary(subtype: int, data: bytes) -> Probe:
 
 def read_at(level: str | None, **more: Any) -> Probe:
     """Probe a read concern; further fields are functions of the client."""
+
     def probe(db: Database[Any]) -> None:
         fields = {name: made(db) for name, made in more.items()}
         concern = ({"level": level} if level else {}) | fields
@@ -230,10 +242,22 @@ def _clustered(db: Database[Any]) -> None:
 
 PROBES: Final[dict[str, dict[str, Probe]]] = {
     "accumulators": {
-        "$accumulator": pipeline({"$group": {"_id": None, "x": {"$accumulator": {
-            "init": "function() { return 0; }", "accumulate": TWO, "accumulateArgs": ["$n"],
-            "merge": TWO, "lang": "js",
-        }}}}),
+        "$accumulator": pipeline(
+            {
+                "$group": {
+                    "_id": None,
+                    "x": {
+                        "$accumulator": {
+                            "init": "function() { return 0; }",
+                            "accumulate": TWO,
+                            "accumulateArgs": ["$n"],
+                            "merge": TWO,
+                            "lang": "js",
+                        }
+                    },
+                }
+            }
+        )
     },
     "bson_types": {
         "double": value(1, bytes(8)),
@@ -302,9 +326,7 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "viewOn": create(viewOn="things"),
         "pipeline": create(viewOn="things", pipeline=[{"$match": {"n": 1}}]),
         "timeseries": create(timeseries={"timeField": "t"}),
-        "expireAfterSeconds": create(
-            timeseries={"timeField": "t"}, expireAfterSeconds=60
-        ),
+        "expireAfterSeconds": create(timeseries={"timeField": "t"}, expireAfterSeconds=60),
         "clusteredIndex": _clustered,
         "changeStreamPreAndPostImages": create(changeStreamPreAndPostImages={"enabled": True}),
         "storageEngine": create(storageEngine={"wiredTiger": {"configString": "checksum=on"}}),
@@ -314,9 +336,9 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "bypassDocumentValidation": _bulk_bypass,
     },
     "expressions": {
-        "$function": pipeline({"$project": {"x": {"$function": {
-            "body": IDENTITY, "args": ["$n"], "lang": "js",
-        }}}}),
+        "$function": pipeline(
+            {"$project": {"x": {"$function": {"body": IDENTITY, "args": ["$n"], "lang": "js"}}}}
+        ),
         "$$USER_ROLES": pipeline({"$project": {"x": "$$USER_ROLES"}}),
         "$$DESCEND": pipeline({"$redact": "$$DESCEND"}),
         "$$PRUNE": pipeline({"$redact": "$$PRUNE"}),
@@ -351,10 +373,13 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "background": index(("n", 1), background=True),
         "storageEngine": index(("n", 1), storageEngine={"wiredTiger": {"configString": "x=1"}}),
         "v": index(("n", 1), v=2),
-        "commitQuorum": lambda db: db.command({
-            "createIndexes": "things", "indexes": [{"key": {"q": 1}, "name": "q"}],
-            "commitQuorum": "majority",
-        }),
+        "commitQuorum": lambda db: db.command(
+            {
+                "createIndexes": "things",
+                "indexes": [{"key": {"q": 1}, "name": "q"}],
+                "commitQuorum": "majority",
+            }
+        ),
         "prepareUnique": _prepare_unique,
         "weights": index(("s", "text"), weights={"s": 2}),
         "default_language": index(("s", "text"), default_language="french"),
@@ -412,9 +437,9 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "nearest": reading(Nearest()),
         "tag sets": reading(SecondaryPreferred([{"dc": "a"}, {}])),
         "maxStalenessSeconds": reading(SecondaryPreferred(max_staleness=120)),
-        "hedged reads": lambda db: db.command({
-            "find": "things", "$readPreference": {"mode": "nearest", "hedge": {"enabled": True}},
-        }),
+        "hedged reads": lambda db: db.command(
+            {"find": "things", "$readPreference": {"mode": "nearest", "hedge": {"enabled": True}}}
+        ),
     },
     "sessions_transactions": {
         "logical sessions (lsid)": lambda db: db.client.start_session().end_session(),
@@ -467,21 +492,40 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "sort on updateOne/replaceOne": update({"$set": {"x": 3}}, query={}, sort={"n": -1}),
     },
     "window_operators": {
-        "documents bounds": pipeline({"$setWindowFields": {"sortBy": {"n": 1}, "output": {
-            "x": {"$sum": "$n", "window": {"documents": [-1, "current"]}},
-        }}}),
-        "range bounds": pipeline({"$setWindowFields": {"sortBy": {"n": 1}, "output": {
-            "x": {"$sum": "$n", "window": {"range": [-1, 1]}},
-        }}}),
+        "documents bounds": pipeline(
+            {
+                "$setWindowFields": {
+                    "sortBy": {"n": 1},
+                    "output": {"x": {"$sum": "$n", "window": {"documents": [-1, "current"]}}},
+                }
+            }
+        ),
+        "range bounds": pipeline(
+            {
+                "$setWindowFields": {
+                    "sortBy": {"n": 1},
+                    "output": {"x": {"$sum": "$n", "window": {"range": [-1, 1]}}},
+                }
+            }
+        ),
         "range with a time unit": pipeline(
             {"$set": {"t": {"$toDate": {"$toLong": "$n"}}}},
-            {"$setWindowFields": {"sortBy": {"t": 1}, "output": {
-                "x": {"$sum": "$n", "window": {"range": [-1, 1], "unit": "day"}},
-            }}},
+            {
+                "$setWindowFields": {
+                    "sortBy": {"t": 1},
+                    "output": {"x": {"$sum": "$n", "window": {"range": [-1, 1], "unit": "day"}}},
+                }
+            },
         ),
-        "partitionBy": pipeline({"$setWindowFields": {
-            "partitionBy": "$s", "sortBy": {"n": 1}, "output": {"x": {"$rank": {}}},
-        }}),
+        "partitionBy": pipeline(
+            {
+                "$setWindowFields": {
+                    "partitionBy": "$s",
+                    "sortBy": {"n": 1},
+                    "output": {"x": {"$rank": {}}},
+                }
+            }
+        ),
     },
     "write_concerns": {
         "w:1": write_with(w=1),

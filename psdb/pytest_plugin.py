@@ -41,12 +41,22 @@ _SETTINGS: Final = {
     "psdb_uri": "run the tests against this server; as --psdb-uri",
 }
 _NUMBERS: Final = {
-    "psdb_members": 3, "psdb_port": 0, "psdb_replicas": 1, "psdb_routers": 1, "psdb_shards": 2,
+    "psdb_members": 3,
+    "psdb_port": 0,
+    "psdb_replicas": 1,
+    "psdb_routers": 1,
+    "psdb_shards": 2,
 }
-_FIXTURES: Final = frozenset({
-    "async_mongo_db", "mongo_db", "psdb_cluster", "psdb_faults", "psdb_replica_set",
-    "psdb_standalone",
-})
+_FIXTURES: Final = frozenset(
+    {
+        "async_mongo_db",
+        "mongo_db",
+        "psdb_cluster",
+        "psdb_faults",
+        "psdb_replica_set",
+        "psdb_standalone",
+    }
+)
 _NAME_CHARACTERS_MAX: Final = 30
 _numbers = itertools.count(1)
 
@@ -55,11 +65,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options and the settings of the configuration file."""
     group = parser.getgroup("psdb", "servers for tests (PSDB)")
     group.addoption("--psdb-uri", metavar="URI", help="run the tests against this server instead")
+    group.addoption("--psdb-deployment", choices=_KINDS, help="what `mongo_db` is on (replica_set)")
     group.addoption(
-        "--psdb-deployment", choices=_KINDS, help="what `mongo_db` is on (replica_set)",
-    )
-    group.addoption(
-        "--psdb-share", action="store_true", default=False,
+        "--psdb-share",
+        action="store_true",
+        default=False,
         help="with pytest-xdist: one deployment for all workers, not one for each",
     )
     for name, text in _SETTINGS.items():
@@ -171,8 +181,11 @@ def _make(
     if kind == "replica_set":
         return ReplicaSet(_number(config, "psdb_members"), port=port, durability=durability)
     return ShardedCluster(
-        _number(config, "psdb_shards"), _number(config, "psdb_replicas"),
-        _number(config, "psdb_routers"), port=port, durability=durability,
+        _number(config, "psdb_shards"),
+        _number(config, "psdb_replicas"),
+        _number(config, "psdb_routers"),
+        port=port,
+        durability=durability,
     )
 
 
@@ -317,6 +330,8 @@ def async_mongo_db(request: pytest.FixtureRequest) -> AsyncDatabase[dict[str, An
     library = "anyio" if "anyio_backend" in request.fixturenames else "asyncio"
     found: Any = request.getfixturevalue(f"_psdb_{library}_db")
     if hasattr(found, "__anext__"):
-        pytest.fail("async_mongo_db needs pytest-asyncio or anyio, and a test that is marked for "
-                    "it", pytrace=False)
+        pytest.fail(
+            "async_mongo_db needs pytest-asyncio or anyio, and a test that is marked for it",
+            pytrace=False,
+        )
     return found  # type: ignore[no-any-return]

@@ -112,8 +112,12 @@ class ClientConnection(asyncio.Protocol):
 
 
 async def open_connection(
-    network: Network, address: str, greeting: Greeting, lost: Callable[[ClientConnection], None],
-    *, silent_seconds: float = SILENT_SECONDS_MAX,
+    network: Network,
+    address: str,
+    greeting: Greeting,
+    lost: Callable[[ClientConnection], None],
+    *,
+    silent_seconds: float = SILENT_SECONDS_MAX,
 ) -> ClientConnection:
     """Open a connection and greet the server; it is aborted where that fails.
 
@@ -130,7 +134,8 @@ async def open_connection(
 
     """
     protocol = await network.connect(
-        *split_address(address), lambda: ClientConnection(address, lost),
+        *split_address(address),
+        lambda: ClientConnection(address, lost),
         silent_seconds=silent_seconds,
     )
     connection = cast("ClientConnection", protocol)

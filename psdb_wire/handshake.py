@@ -78,7 +78,9 @@ def as_server(world: World) -> Greeting:
     def greet() -> Exchange:
         nonce = world.secrets(NONCE_BYTES)
         hello: Document = {
-            "hello": 1, "internalClient": INTERNAL_CLIENT, "clusterNonce": Binary(nonce),
+            "hello": 1,
+            "internalClient": INTERNAL_CLIENT,
+            "clusterNonce": Binary(nonce),
         }
         if keys_of(world):
             hello["clusterKey"] = True

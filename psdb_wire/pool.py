@@ -115,7 +115,11 @@ class ConnectionPool:
             self._release(await self._connect(Priority.ORDINARY))
 
     async def request(
-        self, message: bytes, *, timeout_seconds: float | None = None, lane: Priority = Priority.ORDINARY
+        self,
+        message: bytes,
+        *,
+        timeout_seconds: float | None = None,
+        lane: Priority = Priority.ORDINARY,
     ) -> bytes:
         """Send a whole OP_MSG; return the whole reply, b"" where none is expected.
 

@@ -65,12 +65,7 @@ _HTTP_ANSWER: Final = (
 def error_body(error: MongoError) -> bytes:
     """Return the reply document, encoded, for a message that could not be read."""
     return encode(
-        {
-            "ok": 0.0,
-            "errmsg": error.message,
-            "code": error.code,
-            "codeName": error.code_name,
-        }
+        {"ok": 0.0, "errmsg": error.message, "code": error.code, "codeName": error.code_name}
     )
 
 
@@ -368,9 +363,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Say why a message cannot be read, if it can be said, and close."""
         # Never the message's content.
         what = {"code": error.code, "codeName": error.code_name, "errmsg": error.message}
-        self.log.info(
-            4615638, "Error receiving request from client. Ending connection", error=what
-        )
+        self.log.info(4615638, "Error receiving request from client. Ending connection", error=what)
         if header.startswith(b"GET "):
             self._write(_HTTP_ANSWER)
         elif len(header) == HEADER_BYTES:
@@ -389,8 +382,11 @@ class ServerConnection(Connection, asyncio.Protocol):
     def _log_escaped(self, where: str, error: BaseException) -> None:
         """Log what a handler let escape and where it arose; its text might hold documents."""
         self.log.error(
-            20883, "Unhandled exception; ending connection",
-            where=where, error=type(error).__name__, frames=_frames(error),
+            20883,
+            "Unhandled exception; ending connection",
+            where=where,
+            error=type(error).__name__,
+            frames=_frames(error),
         )
 
 
@@ -517,7 +513,8 @@ class Server:
         if self._closing or len(self._connections) >= self.connections_max:
             self.rejected += 1
             connection.log.info(
-                22942, "Connection refused because there are too many open connections",
+                22942,
+                "Connection refused because there are too many open connections",
                 connectionCount=self.current,
             )
             return False

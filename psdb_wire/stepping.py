@@ -55,10 +55,7 @@ class Parker:
         return self._loop
 
     def add_done_callback(
-        self,
-        wakeup: Callable[[Parker], object],
-        *,
-        context: contextvars.Context | None = None,
+        self, wakeup: Callable[[Parker], object], *, context: contextvars.Context | None = None
     ) -> None:
         """Take the waiting task's wakeup."""
         self.wakeup = wakeup
@@ -90,9 +87,7 @@ class Stepper:
     """
 
     def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        done: Callable[[Any, BaseException | None], None],
+        self, loop: asyncio.AbstractEventLoop, done: Callable[[Any, BaseException | None], None]
     ) -> None:
         self._loop = loop
         self._done = done

@@ -19,8 +19,12 @@ from support.slices import WHOLE, examples
 # A busy machine makes an example slow, and drawing one; neither says anything of the code. The same
 # examples each time: what `make test` says of a change is about the change. The soak draws others.
 settings.register_profile(
-    "psdb", parent=settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow],
-    max_examples=examples(100), derandomize="PSDB_RANDOM" not in os.environ,
+    "psdb",
+    parent=settings(),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    max_examples=examples(100),
+    derandomize="PSDB_RANDOM" not in os.environ,
 )
 settings.load_profile("psdb")
 if settings().derandomize:
@@ -30,7 +34,15 @@ if settings().derandomize:
 
 
 LONG_FOLDERS = (
-    "compat", "sim", "cluster", "replication", "faults", "clients", "testing", "formats", "spec",
+    "compat",
+    "sim",
+    "cluster",
+    "replication",
+    "faults",
+    "clients",
+    "testing",
+    "formats",
+    "spec",
     "docs",
 )
 """Where files take long; most of them wait for other processes more than they work."""

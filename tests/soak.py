@@ -60,7 +60,10 @@ def python(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
     """Run Python in the project with more of an environment."""
     paths = f"{ROOT / 'tests'}{os.pathsep}{ROOT / 'src'}"
     return subprocess.run(
-        [sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True,
+        [sys.executable, *arguments],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
         env={**os.environ, "PYTHONPATH": paths, "PSDB_RANDOM": "1", "PSDB_WHOLE": "1", **env},
     )
 
@@ -98,32 +101,44 @@ def power_cut(first: int, count: int) -> Outcome:
 def changes(first: int, count: int) -> Outcome:
     """Let sixteen clients change the same names, on a router and on a member."""
     return pytest(
-        "seconds", 2 * count, "tests/integration/commands/test_changes_at_once.py",
-        PSDB_CHANGES_SECONDS=str(count), PSDB_CHANGES_SEED=str(first + 1),
+        "seconds",
+        2 * count,
+        "tests/integration/commands/test_changes_at_once.py",
+        PSDB_CHANGES_SECONDS=str(count),
+        PSDB_CHANGES_SEED=str(first + 1),
     )
 
 
 def crash_points(first: int, count: int) -> Outcome:
     """Cut the power of a store at random points of random workloads."""
     return pytest(
-        "crash points", count, "tests/unit/store/test_crash.py",
-        PSDB_CRASH_POINTS=str(count), PSDB_CRASH_FIRST=str(-(-first // POINTS_PER_RUN)),
+        "crash points",
+        count,
+        "tests/unit/store/test_crash.py",
+        PSDB_CRASH_POINTS=str(count),
+        PSDB_CRASH_FIRST=str(-(-first // POINTS_PER_RUN)),
     )
 
 
 def kill_rounds(first: int, count: int) -> Outcome:
     """Kill a server's process during a stream of acknowledged inserts."""
     return pytest(
-        "rounds", count, "tests/e2e/faults/test_kill.py",
-        PSDB_KILL_ROUNDS=str(count), PSDB_SEED=str(first),
+        "rounds",
+        count,
+        "tests/e2e/faults/test_kill.py",
+        PSDB_KILL_ROUNDS=str(count),
+        PSDB_SEED=str(first),
     )
 
 
 def failovers(first: int, count: int) -> Outcome:
     """Kill, freeze and depose primaries of a replica set of processes under writers."""
     return pytest(
-        "rounds", count, "tests/e2e/cluster/test_replica_set_faults.py",
-        PSDB_FAILOVER_ROUNDS=str(count), PSDB_FAILOVER_FIRST=str(first),
+        "rounds",
+        count,
+        "tests/e2e/cluster/test_replica_set_faults.py",
+        PSDB_FAILOVER_ROUNDS=str(count),
+        PSDB_FAILOVER_FIRST=str(first),
         PSDB_FAILOVER_RECORD=str(ROOT / "docs" / "failovers.jsonl"),
     )
 
@@ -131,16 +146,25 @@ def failovers(first: int, count: int) -> Outcome:
 def fuzz_messages(first: int, count: int) -> Outcome:
     """Send random and mutated messages to a server."""
     return pytest(
-        "messages", count, "tests/e2e/faults/test_fuzz.py",
-        PSDB_FUZZ_MESSAGES=str(count), PSDB_FUZZ_SEED=str(first),
+        "messages",
+        count,
+        "tests/e2e/faults/test_fuzz.py",
+        PSDB_FUZZ_MESSAGES=str(count),
+        PSDB_FUZZ_SEED=str(first),
     )
 
 
 def pipelines(first: int, count: int) -> Outcome:
     """Run random pipelines on clusters of one and of three shards, against plain `psdb_query`."""
     return pytest(
-        "pipelines", count, "tests/unit/aggregation/test_agg_clusters.py", "-k", "random",
-        f"--hypothesis-seed={first}", "--timeout=3600", PSDB_PIPELINES=str(count),
+        "pipelines",
+        count,
+        "tests/unit/aggregation/test_agg_clusters.py",
+        "-k",
+        "random",
+        f"--hypothesis-seed={first}",
+        "--timeout=3600",
+        PSDB_PIPELINES=str(count),
     )
 
 
@@ -152,8 +176,11 @@ def replica_sets(first: int, count: int) -> Outcome:
 def storms(first: int, count: int) -> Outcome:
     """Run storms over the consensus core."""
     return pytest(
-        "storms", count, "tests/unit/raft/test_storm.py",
-        PSDB_STORMS=str(count), PSDB_STORMS_FIRST=str(first),
+        "storms",
+        count,
+        "tests/unit/raft/test_storm.py",
+        PSDB_STORMS=str(count),
+        PSDB_STORMS_FIRST=str(first),
     )
 
 
@@ -175,7 +202,9 @@ def sharded_transactions(first: int, count: int) -> Outcome:
 def transaction_rounds(_first: int, count: int) -> Outcome:
     """Kill processes of two shards under clients whose transactions write to both."""
     return pytest(
-        "rounds", count, "tests/e2e/cluster/test_transaction_faults.py",
+        "rounds",
+        count,
+        "tests/e2e/cluster/test_transaction_faults.py",
         PSDB_TRANSACTION_ROUNDS=str(count),
     )
 
@@ -193,27 +222,40 @@ def reshardings(first: int, count: int) -> Outcome:
 def balanced(first: int, count: int) -> Outcome:
     """Balance clusters of processes from one shard to three under writers and kills."""
     return pytest(
-        "runs", count, "tests/e2e/cluster/test_sharded_faults.py", "-m", "soak",
-        PSDB_BALANCE_ROUNDS=str(count), PSDB_BALANCE_FIRST=str(first),
+        "runs",
+        count,
+        "tests/e2e/cluster/test_sharded_faults.py",
+        "-m",
+        "soak",
+        PSDB_BALANCE_ROUNDS=str(count),
+        PSDB_BALANCE_FIRST=str(first),
     )
 
 
 def statements(first: int, count: int) -> Outcome:
     """Try statements about every operator of the query language."""
     return pytest(
-        "statements", count, "tests/unit/query/test_language_fuzz.py", "--timeout=3600",
-        PSDB_QUERY_FUZZ=str(count), PSDB_QUERY_FUZZ_FIRST=str(first),
+        "statements",
+        count,
+        "tests/unit/query/test_language_fuzz.py",
+        "--timeout=3600",
+        PSDB_QUERY_FUZZ=str(count),
+        PSDB_QUERY_FUZZ_FIRST=str(first),
     )
 
 
 def query_laws(_first: int, count: int) -> Outcome:
     """Run the laws of the query language, 50,000 examples each."""
-    return pytest("examples", count, "-m", "soak", "--timeout=7200", "tests/unit/query", PSDB_SOAK="1")
+    return pytest(
+        "examples", count, "-m", "soak", "--timeout=7200", "tests/unit/query", PSDB_SOAK="1"
+    )
 
 
 def sharded_spec(_first: int, count: int) -> Outcome:
     """Run all specification tests that a sharded cluster may run."""
-    return pytest("runs", count, "tests/integration/spec/test_sharded_spec.py", PSDB_SPEC_SHARDED="all")
+    return pytest(
+        "runs", count, "tests/integration/spec/test_sharded_spec.py", PSDB_SPEC_SHARDED="all"
+    )
 
 
 def all_tests(_first: int, count: int) -> Outcome:
@@ -224,7 +266,13 @@ def all_tests(_first: int, count: int) -> Outcome:
 def marked(_first: int, count: int) -> Outcome:
     """Run the tests that only a soak runs: planted faults, laws over many examples."""
     return pytest(
-        "runs", count, "-m", "soak", "--timeout=3600", "tests", "--ignore=tests/unit/query",
+        "runs",
+        count,
+        "-m",
+        "soak",
+        "--timeout=3600",
+        "tests",
+        "--ignore=tests/unit/query",
         PSDB_SOAK="1",
     )
 
@@ -278,7 +326,8 @@ def table(totals: dict[str, dict[str, int]]) -> str:
         counts = totals.get(name, {})
         done, failures = counts.get(part.unit, 0), counts.get("failures", 0)
         more = [
-            f"{value:,} {what}" for what, value in sorted(counts.items())
+            f"{value:,} {what}"
+            for what, value in sorted(counts.items())
             if what not in {part.unit, "failures"}
         ]
         lines.append(f"| {name} | {done:,} {part.unit} | {failures:,} | {', '.join(more)} |")
@@ -335,7 +384,8 @@ def soak(names: list[str], state: dict[str, Any], end: float) -> list[str]:
             save(STATE, json.dumps(state, indent=1))
             print(
                 f"{name}: {first:,} to {first + count:,} {part.unit}, {left[name]:,} left, "
-                f"{len(outcome.failures)} failures, {time.monotonic() - started:.0f} s", flush=True,
+                f"{len(outcome.failures)} failures, {time.monotonic() - started:.0f} s",
+                flush=True,
             )
             for failure in outcome.failures:
                 print(f"  {failure}", flush=True)

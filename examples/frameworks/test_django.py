@@ -17,9 +17,13 @@ def order(psdb_replica_set: ReplicaSet) -> Iterator[Any]:
     from django.conf import settings
 
     settings.configure(
-        DATABASES={"default": {
-            "ENGINE": "django_mongodb_backend", "HOST": psdb_replica_set.uri, "NAME": "shop",
-        }},
+        DATABASES={
+            "default": {
+                "ENGINE": "django_mongodb_backend",
+                "HOST": psdb_replica_set.uri,
+                "NAME": "shop",
+            }
+        },
         DEFAULT_AUTO_FIELD="django_mongodb_backend.fields.ObjectIdAutoField",
     )
     django.setup()

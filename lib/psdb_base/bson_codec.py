@@ -26,15 +26,7 @@ from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
 from psdb_base.values import Document
 
-__all__ = [
-    "OPTIONS",
-    "check_depth",
-    "decode",
-    "decode_plain",
-    "encode",
-    "is_plain",
-    "iterate",
-]
+__all__ = ["OPTIONS", "check_depth", "decode", "decode_plain", "encode", "is_plain", "iterate"]
 
 OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
     document_class=dict,
@@ -53,7 +45,12 @@ _c_encode: Final = bson._dict_to_bson  # noqa: SLF001
 if not bson.has_c():  # they take four frames for each level of a document
     sys.setrecursionlimit(max(sys.getrecursionlimit(), 1000 + 10 * NESTING_REPLY_MAX))
 _CANNOT: Final = (
-    InvalidDocument, OverflowError, UnicodeError, RecursionError, ValueError, TypeError,
+    InvalidDocument,
+    OverflowError,
+    UnicodeError,
+    RecursionError,
+    ValueError,
+    TypeError,
     SystemError,  # of binaries of subtype 255, by older PyMongos
 )
 """How the C codec refuses a document: `exact_codec` takes it, or words the error."""

@@ -15,9 +15,16 @@ Subject: TypeAlias = list[list[tuple[str, str]]]
 """The parts of a name as the certificate has them; most have one attribute."""
 
 _SHORT_NAMES: Final = {
-    "0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC",
-    "1.2.840.113549.1.9.1": "emailAddress", "2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L",
-    "2.5.4.8": "ST", "2.5.4.9": "STREET", "2.5.4.10": "O", "2.5.4.11": "OU",
+    "0.9.2342.19200300.100.1.1": "UID",
+    "0.9.2342.19200300.100.1.25": "DC",
+    "1.2.840.113549.1.9.1": "emailAddress",
+    "2.5.4.3": "CN",
+    "2.5.4.6": "C",
+    "2.5.4.7": "L",
+    "2.5.4.8": "ST",
+    "2.5.4.9": "STREET",
+    "2.5.4.10": "O",
+    "2.5.4.11": "OU",
 }
 _ENCODINGS: Final = {20: "latin-1", 28: "utf-32-be", 30: "utf-16-be"}
 """Of the kinds of text that are not UTF-8 or a part of it."""
@@ -45,7 +52,7 @@ class Certificate(NamedTuple):
 def read_certificate(der: bytes) -> Certificate:
     """Read a certificate in its binary form; ValueError for what is none."""
     try:
-        (_, whole), = _parts(der)
+        ((_, whole),) = _parts(der)
         (_, signed), *_rest = _parts(whole)
         fields = [part for part in _parts(signed) if part[0] != _VERSION]
         _number, _algorithm, (_, issuer), (_, validity), (_, subject), *_others = fields
@@ -112,8 +119,10 @@ def name_of(subject: Subject) -> str:
 
 def _escaped(value: str) -> str:
     found = "".join(
-        character if character < "\x80" and character not in _ESCAPED
-        else f"\\{character}" if character < "\x80"
+        character
+        if character < "\x80" and character not in _ESCAPED
+        else f"\\{character}"
+        if character < "\x80"
         else "".join(f"\\{byte:02X}" for byte in character.encode())
         for character in value
     )

@@ -148,7 +148,12 @@ def _has_grown(old: list[Any], new: list[Any], count: int | None) -> bool:
 
 
 def _diff_values(
-    name: str, old: Any, new: Any, updated: Document, inner: Document, levels: int,
+    name: str,
+    old: Any,
+    new: Any,
+    updated: Document,
+    inner: Document,
+    levels: int,
     along: Along | None,
 ) -> None:
     """Put what changed at `name` into `updated` or `inner`, nothing when nothing did."""

@@ -18,9 +18,7 @@ def check_database_name(name: str) -> None:
     if name in _KNOWN_GOOD:
         return
     if not is_database_name(name):
-        raise MongoError(
-            Code.INVALID_NAMESPACE, f"Invalid database name: '{name[:100]}'"
-        )
+        raise MongoError(Code.INVALID_NAMESPACE, f"Invalid database name: '{name[:100]}'")
     if len(_KNOWN_GOOD) < _KNOWN_GOOD_MAX:
         _KNOWN_GOOD[name] = None
 
@@ -43,9 +41,7 @@ def check_new_namespace(db: str, name: str) -> None:
     if not name:
         raise MongoError(Code.INVALID_NAMESPACE, "Invalid collection name: empty")
     if name.startswith("."):
-        raise MongoError(
-            Code.INVALID_NAMESPACE, f"Collection names cannot start with '.': {name}"
-        )
+        raise MongoError(Code.INVALID_NAMESPACE, f"Collection names cannot start with '.': {name}")
     if "$" in name or "\x00" in name:
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid collection name: {name}")
     size = len(f"{db}.{name}".encode("utf-8", "surrogatepass"))

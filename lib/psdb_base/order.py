@@ -159,7 +159,8 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
 def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
     """Return the keys of many values; those of positive integers take no frame each."""
     return [
-        _pack_number(_NUMBER_BYTE, -value) if type(value) is int and 0 < value <= _EXACT_INT
+        _pack_number(_NUMBER_BYTE, -value)
+        if type(value) is int and 0 < value <= _EXACT_INT
         else key(value, collation)
         for value in values
     ]

@@ -153,9 +153,7 @@ def _read(data: str) -> ResumeToken:
             raise ValueError(data)
         fragment = int(data[at + 2 : -len(_END)] or "0", 16) >> 1
         data = data[:at] + _END
-    return ResumeToken(
-        data, time, is_event=True, is_invalidate=flag == "6F", fragment=fragment
-    )
+    return ResumeToken(data, time, is_event=True, is_invalidate=flag == "6F", fragment=fragment)
 
 
 def document(data: str) -> Document:

@@ -80,8 +80,10 @@ class SessionId(NamedTuple):
                 Code.UNSUPPORTED_FORMAT, f"Unsupported SHA256Block hash length: {len(uid)}"
             )
         return cls(
-            bytes(value["id"]), uid,
-            None if number is None else int(number), None if uuid is None else bytes(uuid),
+            bytes(value["id"]),
+            uid,
+            None if number is None else int(number),
+            None if uuid is None else bytes(uuid),
         )
 
     def json_bytes(self) -> bytes:
@@ -105,6 +107,8 @@ class SessionId(NamedTuple):
         assert type(shown) is dict
         uuid = shown.get("txnUUID")
         return cls(
-            bytes.fromhex(shown["id"]), bytes.fromhex(shown.get("uid", NOBODY.hex())),
-            shown.get("txnNumber"), None if uuid is None else bytes.fromhex(uuid),
+            bytes.fromhex(shown["id"]),
+            bytes.fromhex(shown.get("uid", NOBODY.hex())),
+            shown.get("txnNumber"),
+            None if uuid is None else bytes.fromhex(uuid),
         )

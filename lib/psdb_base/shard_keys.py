@@ -197,9 +197,7 @@ def check_pattern(spec: Any) -> KeyPattern:
     hashed = 0
     for name, value in spec.items():
         if not name or any(not part or part.startswith("$") for part in name.split(".")):
-            raise MongoError(
-                Code.BAD_VALUE, f"Field {name} of the shard key is not a valid path"
-            )
+            raise MongoError(Code.BAD_VALUE, f"Field {name} of the shard key is not a valid path")
         if value == HASHED:
             hashed += 1
         elif type(value) is str or type(value) is bool or value != 1:
@@ -210,8 +208,9 @@ def check_pattern(spec: Any) -> KeyPattern:
                 f"{name}",
             )
     if hashed > 1:
-        raise MongoError(Code.BAD_VALUE, "Shard key can contain at most one 'hashed' field, but "
-                         "found multiple.")
+        raise MongoError(
+            Code.BAD_VALUE, "Shard key can contain at most one 'hashed' field, but found multiple."
+        )
     return KeyPattern({name: value if value == HASHED else 1 for name, value in spec.items()})
 
 

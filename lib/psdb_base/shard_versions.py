@@ -61,7 +61,8 @@ class ShardVersion(Struct, frozen=True):
     def agrees(self, other: ShardVersion) -> bool:
         """Tell whether both mean the same placement of documents."""
         return (
-            self.major == other.major and self.timestamp == other.timestamp
+            self.major == other.major
+            and self.timestamp == other.timestamp
             and self.epoch == other.epoch
         )
 
@@ -93,9 +94,13 @@ class Routed:
     __slots__ = ("_elements", "attempt", "database", "ranges", "shard", "sources", "upserted")
 
     def __init__(
-        self, shard: ShardVersion | None = None, database: Document | None = None,
-        ranges: list[Any] | None = None, sources: list[Any] | None = None,
-        attempt: Document | None = None, upserted: Document | None = None,
+        self,
+        shard: ShardVersion | None = None,
+        database: Document | None = None,
+        ranges: list[Any] | None = None,
+        sources: list[Any] | None = None,
+        attempt: Document | None = None,
+        upserted: Document | None = None,
     ) -> None:
         self.upserted = upserted
         self.attempt = attempt

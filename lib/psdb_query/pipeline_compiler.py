@@ -86,9 +86,7 @@ def compile_pipeline(
 
 def _guard(stages: list[Stage], depth: int) -> None:
     """Let long chains of stages that may double a document at each step be checked."""
-    shaping = [
-        stage for stage in stages if isinstance(stage, Transform) and stage.name != "$match"
-    ]
+    shaping = [stage for stage in stages if isinstance(stage, Transform) and stage.name != "$match"]
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
             stage.guarded = True

@@ -104,9 +104,7 @@ def check_expanded(value: Any, operator: str) -> int:
             pending.pop()
             continue
         inner = list(part.values()) if type(part) is dict else part
-        missing = [
-            one for one in inner if type(one) in (dict, list) and id(one) not in sizes
-        ]
+        missing = [one for one in inner if type(one) in (dict, list) and id(one) not in sizes]
         if missing:
             pending += missing
             continue

@@ -231,6 +231,7 @@ class Sorter:
             columns.append(plain)
         return columns
 
+
 _SPARE: Final = 16
 """So many more than needed are kept at most; each cut brings the bound up to date."""
 
@@ -296,7 +297,6 @@ class TopK:
             return []
         return [doc for value, doc in pairs if not value <= bound]
 
-
     def _unlike_or_ahead(self, docs: list[Document], name: str, bound: Any) -> list[Document]:
         """Drop documents whose value is of the bound's type and behind it, in one pass.
 
@@ -308,11 +308,13 @@ class TopK:
         try:
             if self._sorter.parts[0].ascending:
                 return [
-                    doc for doc in docs
+                    doc
+                    for doc in docs
                     if (value := doc[name]).__class__ is not kind or not value >= bound
                 ]
             return [
-                doc for doc in docs
+                doc
+                for doc in docs
                 if (value := doc[name]).__class__ is not kind or not value <= bound
             ]
         except KeyError:

@@ -91,9 +91,7 @@ def promise_saved(state: State) -> None:
 
 def handle_pre_vote_response(state: State, message: PreVoteResponse) -> None:
     """Count an answer to the pre-vote for the coming term; the first one of a voter counts."""
-    if state.role is not Role.PRE_CANDIDATE or (
-        message.granted and message.term != state.term + 1
-    ):
+    if state.role is not Role.PRE_CANDIDATE or (message.granted and message.term != state.term + 1):
         return
     state.pre_votes.setdefault(message.sender, message.granted)
     if _has_won(state, state.pre_votes):
@@ -176,4 +174,3 @@ def answer_vote(state: State, message: Vote) -> None:
             granted=granted,
         )
     )  # fmt: skip
-

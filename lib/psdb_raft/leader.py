@@ -377,4 +377,3 @@ def check_config(state: State, new: Config) -> str | None:
     if added and state.config.find(added[0]) is None:
         return "a member has to be a learner before it votes"
     return None
-

@@ -134,9 +134,7 @@ class State:
 
         A member of priority 0 never serves; see `is_caretaker`.
         """
-        return (
-            self.is_leader and self.log.term_at(self.commit) == self.term and self.priority > 0
-        )
+        return self.is_leader and self.log.term_at(self.commit) == self.term and self.priority > 0
 
     @property
     def priority(self) -> float:

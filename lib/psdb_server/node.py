@@ -140,7 +140,9 @@ class Node:
         self._tasks: list[asyncio.Task[None]] = []
         self.compose(MiddlewareStack())
 
-    def compose(self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None) -> None:
+    def compose(
+        self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None
+    ) -> None:
         """Take this road from now on, and another one for the statements of transactions."""
         self.road = road
         users = self.asks_users
@@ -250,9 +252,7 @@ class Node:
             request_id, elements, now, self.operation_time(None), self.proofs.prove(now)
         )
 
-    async def handle(
-        self, connection: Connection, message: Message
-    ) -> bytes | Stream | None:
+    async def handle(self, connection: Connection, message: Message) -> bytes | Stream | None:
         """Answer one message; never raises but for cancellation."""
         if message.opcode == OP_QUERY:
             return await self._handle_query(connection, message)
@@ -313,9 +313,7 @@ class Node:
             op = request.op
             if not op.forwarded:
                 steps.CHECK.set(op.spend)
-            ways = (
-                self.ways if request.generic.autocommit is None else self._ways_in_transactions
-            )
+            ways = self.ways if request.generic.autocommit is None else self._ways_in_transactions
             questions, run = ways[request.command.name]
             for ask in questions:
                 waiting = ask(request)
@@ -384,7 +382,10 @@ class Node:
         """Write the line of a slow operation: figures and names, never a document."""
         log = self.log
         attr: Document = {
-            "type": "command", "ns": op.ns, "command": op.name, **self.slow_fields(op),
+            "type": "command",
+            "ns": op.ns,
+            "command": op.name,
+            **self.slow_fields(op),
             "numYields": op.yields,
         }
         if op.connection is not None:
@@ -438,9 +439,7 @@ class Node:
         """Return what `currentOp` tells of a lock that holds writes back."""
         return {}
 
-    def ended(
-        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
-    ) -> None:
+    def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
         """Take note of an operation that ended; a role counts and profiles."""
 
     def error_message(
@@ -454,8 +453,10 @@ class Node:
             import traceback
 
             self.log.error(
-                23000, "Unexpected exception in a command",
-                error=type(error).__name__, trace=traceback.format_tb(error.__traceback__),
+                23000,
+                "Unexpected exception in a command",
+                error=type(error).__name__,
+                trace=traceback.format_tb(error.__traceback__),
             )
         document = replies.error_document(error)
         self.operations.counters.errors[document["code"]] += 1
@@ -538,9 +539,7 @@ class Node:
     def find_command(self, name: str) -> Command:
         """Return the row of a command; 59 for an unknown one."""
         command = self.table.get(name) or self.table.get(ALIASES.get(name, ""))
-        if command is None or (
-            command.test_only and not self.parameters["enableTestCommands"]
-        ):
+        if command is None or (command.test_only and not self.parameters["enableTestCommands"]):
             raise MongoError(Code.COMMAND_NOT_FOUND, f"no such command: '{name}'")
         if command.run is None:
             raise MongoError(
@@ -570,7 +569,8 @@ class Node:
                 0, message.request_id, replies.close_body(elements + self.reply_times())
             )
         body = {
-            key: value for key, value in body.items()
+            key: value
+            for key, value in body.items()
             if key not in ("$db", "maxAwaitTimeMS", "topologyVersion")
         } | {"$db": "admin"}
         # Its flags are others than those of OP_MSG. The reply gossips the cluster's time, as

@@ -51,7 +51,9 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "allowDiskUseByDefault": Parameter(True, "bool"),
     "authSchemaVersion": Parameter(5, "int", at_startup=False, at_runtime=False),
     "authenticationMechanisms": Parameter(
-        ["MONGODB-X509", "SCRAM-SHA-1", "SCRAM-SHA-256"], "object", at_startup=False,
+        ["MONGODB-X509", "SCRAM-SHA-1", "SCRAM-SHA-256"],
+        "object",
+        at_startup=False,
         at_runtime=False,
     ),
     "autoMergerIntervalSecs": Parameter(3600, "int"),

@@ -53,9 +53,7 @@ def _bool(_name: str, value: Any, _old: Any) -> bool:
 
 def _string(name: str, value: Any, _old: Any) -> str:
     if type(value) is not str:
-        raise MongoError(
-            Code.TYPE_MISMATCH, f"Value for parameter {name} must be of type 'string'"
-        )
+        raise MongoError(Code.TYPE_MISMATCH, f"Value for parameter {name} must be of type 'string'")
     most = PARAMETERS[name].most
     if most is not None and len(value.encode()) > most:
         raise MongoError(
@@ -109,7 +107,8 @@ def _tls_mode(name: str, value: Any, old: Any) -> str:
     """Let a cluster begin to encrypt server by server: each goes one step at a time."""
     if value not in _TLS_MODES:
         raise MongoError(
-            Code.BAD_VALUE, f"Invalid {name} setting '{text_of(value).strip(chr(34))}', expected "
+            Code.BAD_VALUE,
+            f"Invalid {name} setting '{text_of(value).strip(chr(34))}', expected "
             "one of: 'disabled', 'allowTLS', 'preferTLS', or 'requireTLS'",
         )
     if (old, value) not in (("allowTLS", "preferTLS"), ("preferTLS", "requireTLS")):
@@ -155,7 +154,8 @@ def settings_at_start(options: Document) -> Document:
     """Return what the command line sets: `--setParameter`, and `-v` and `--quiet` before it."""
     of_log = options.get("systemLog", {})
     return {
-        LOG_LEVEL: of_log.get("verbosity", 0), "quiet": of_log.get("quiet", False),
+        LOG_LEVEL: of_log.get("verbosity", 0),
+        "quiet": of_log.get("quiet", False),
         **options.get("setParameter", {}),
     }
 
@@ -212,8 +212,8 @@ def _row(name: str) -> Parameter:
     row = PARAMETERS.get(name)
     if row is None:
         raise MongoError(
-            Code.INVALID_OPTIONS, f"attempted to set unrecognized parameter [{name}], use "
-            "help:true to see options "
+            Code.INVALID_OPTIONS,
+            f"attempted to set unrecognized parameter [{name}], use help:true to see options ",
         )
     return row
 

@@ -163,9 +163,7 @@ class Changes:
             collections = there if known is None else [c for c in there if c in known]
             if not collections:
                 return
-            changes: list[tuple[Collection, Document]] = [
-                (c, _drop(c)) for c in collections
-            ]
+            changes: list[tuple[Collection, Document]] = [(c, _drop(c)) for c in collections]
             if len(collections) == len(there):
                 changes.append((make_collection(db, "$cmd", _NO_UUID, {}), {"dropDatabase": 1}))
             await self._log(changes, collections, by=by)
@@ -183,9 +181,7 @@ class Changes:
             self._check(c, ns)
             target = engine.collection(to_db, to_name)
             if target is c:
-                raise MongoError(
-                    Code.ILLEGAL_OPERATION, "Can't rename a collection to itself"
-                )
+                raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
             if target is not None and (target.is_view or not drop_target):
                 raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
             change: Document = {"renameCollection": c.ns, "to": f"{to_db}.{to_name}"}
@@ -210,7 +206,10 @@ class Changes:
             if c.options is not old:
                 return False
             change: Document = {
-                "collMod": c.name, "options": options, "before": old, "asked": asked,
+                "collMod": c.name,
+                "options": options,
+                "before": old,
+                "asked": asked,
             }
             await self._log([(c, change)], [c])
         return True
@@ -218,7 +217,11 @@ class Changes:
     # -- indexes ---------------------------------------------------------------------------------
 
     async def create_index(
-        self, c: Collection, ns: str, spec: Document, progress: builds.Progress = None,
+        self,
+        c: Collection,
+        ns: str,
+        spec: Document,
+        progress: builds.Progress = None,
         waiting: Waiting = nullcontext,
     ) -> Index:
         """Build an index while writes go on, then commit it; an equal one is returned as it is.
@@ -298,9 +301,7 @@ class Changes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{name}]")
             if isinstance(c.indexes[name], IdIndex):
                 raise MongoError(Code.INVALID_OPTIONS, "cannot drop _id index")
-            change: Document = {
-                "dropIndexes": c.name, "index": name, "spec": c.indexes[name].spec,
-            }
+            change: Document = {"dropIndexes": c.name, "index": name, "spec": c.indexes[name].spec}
             await self._log([(c, change)], [c])
 
     async def rollback_index(self, c: Collection, index: Index) -> None:
@@ -308,9 +309,7 @@ class Changes:
         async with self._alone(c.ns):
             index.claims -= 1
             if not c.dropped and c.indexes.get(index.name) is index and not index.claims:
-                change: Document = {
-                    "dropIndexes": c.name, "index": index.name, "spec": index.spec,
-                }
+                change: Document = {"dropIndexes": c.name, "index": index.name, "spec": index.spec}
                 await self._log([(c, change)], [c])
 
     async def set_index_options(
@@ -334,8 +333,12 @@ class Changes:
                 else:
                     spec[option] = value
             change: Document = {
-                "collMod": c.name, "index": name, "spec": spec, "before": c.indexes[name].spec,
-                "options": c.options, "asked": asked,
+                "collMod": c.name,
+                "index": name,
+                "spec": spec,
+                "before": c.indexes[name].spec,
+                "options": c.options,
+                "asked": asked,
             }
             await self._log([(c, change)], [c])
 

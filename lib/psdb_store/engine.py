@@ -48,7 +48,7 @@ from psdb_world import collector
 from psdb_world.hybrid_clock import HybridClock, number_of
 from psdb_world.ports import World
 
-__all__ = ["Engine", "LogEntry", "StoreOptions", "View", "WriteUnit"]
+__all__ = ["Engine", "LogEntry", "StoreOptions", "ReadView", "WriteUnit"]
 
 LOCK_NAME: Final = "psdb.lock"
 
@@ -70,8 +70,13 @@ class Engine:
     """
 
     def __init__(
-        self, world: World, dbpath: str, clock: HybridClock, options: StoreOptions,
-        found: Recovered, release_lock: Callable[[], None],
+        self,
+        world: World,
+        dbpath: str,
+        clock: HybridClock,
+        options: StoreOptions,
+        found: Recovered,
+        release_lock: Callable[[], None],
     ) -> None:
         self.world = world
         self.log = world.log.bind(component="STORAGE")
@@ -88,8 +93,13 @@ class Engine:
         self.schedule = CheckpointSchedule(options, found.log_bytes)
         self.writer = LogWriter(world, clock, journal, state, self.schedule, found.member.term)
         self.raft_log = RaftLog(
-            journal, state, self.writer, self.schedule,
-            alone=options.alone, saved_format=found.saved_format, recovered_terms=found.terms,
+            journal,
+            state,
+            self.writer,
+            self.schedule,
+            alone=options.alone,
+            saved_format=found.saved_format,
+            recovered_terms=found.terms,
         )
         self.log_reader = LogReader(journal, versions)
         self.checkpointer = Checkpointer(self, found.saved, found.next_file, found.session_file)
@@ -223,7 +233,10 @@ class Engine:
         return self._changes.set_options(c, c.ns, c.options, options, asked or {})
 
     def create_index(
-        self, c: Collection, spec: Document, progress: Progress = None,
+        self,
+        c: Collection,
+        spec: Document,
+        progress: Progress = None,
         waiting: catalog_changes.Waiting = nullcontext,
     ) -> Coroutine[Any, Any, Index]:
         """Build an index over a live collection; see `changes.Changes.create_index`."""

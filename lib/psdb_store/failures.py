@@ -49,6 +49,5 @@ def disk_failure(error: BaseException, what: str) -> MongoError:
         )
     return MongoError(
         Code.LOG_WRITE_FAILED,
-        f"{what} could not be written ({error}); "
-        "writes are refused until the server is restarted",
+        f"{what} could not be written ({error}); writes are refused until the server is restarted",
     )

@@ -80,13 +80,25 @@ async def recover(
     report(world, opened, state.catalog, started)
     known_terms = [(first, term) for first, term in manifest.get("terms", ())]
     return Recovered(
-        member, state, opened.journal, cold, saved, entries_of(manifest), manifest["nextFile"],
-        session_file, sum(map(len, opened.lines)), recovered_terms(opened, known_terms),
+        member,
+        state,
+        opened.journal,
+        cold,
+        saved,
+        entries_of(manifest),
+        manifest["nextFile"],
+        session_file,
+        sum(map(len, opened.lines)),
+        recovered_terms(opened, known_terms),
     )
 
 
 async def _load(
-    world: World, cold: RecordCache, manifest: dict[str, Any], state: StateMachine, options: StoreOptions
+    world: World,
+    cold: RecordCache,
+    manifest: dict[str, Any],
+    state: StateMachine,
+    options: StoreOptions,
 ) -> SessionFile:
     """Make the collections and sessions that the manifest names, and read their files."""
     await load_collections(

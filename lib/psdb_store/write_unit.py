@@ -38,9 +38,7 @@ EXACT_PREFIX: Final = b'{"$psdbExact"'
 class WriteUnit:
     """Effects on their way into one log entry; see `Engine.unit`. Usable as a context manager."""
 
-    __slots__ = (
-        "_applied", "_at", "_by", "_effects", "_keyed", "_open", "_statements", "_writer",
-    )
+    __slots__ = ("_applied", "_at", "_by", "_effects", "_keyed", "_open", "_statements", "_writer")
 
     def __init__(
         self, writer: LogWriter, at: int, by: str, unsharded: Collection | None = None
@@ -57,7 +55,12 @@ class WriteUnit:
     # -- effects -------------------------------------------------------------------------------
 
     def insert(
-        self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False,
+        self,
+        c: Collection,
+        raw: bytes,
+        doc: Document | None = None,
+        *,
+        upsert: bool = False,
         line: bytes | None = None,
     ) -> Record:
         """Insert a document, which has an `_id`.
@@ -275,7 +278,9 @@ class WriteUnit:
             self._close()
 
     def commit(
-        self, lsid: SessionId | None = None, txn_number: int | None = None,
+        self,
+        lsid: SessionId | None = None,
+        txn_number: int | None = None,
         wall_ms: int | None = None,
     ) -> int:
         """Append one entry with all effects and return its index.
@@ -337,8 +342,15 @@ class WriteUnit:
 
 
 def insert_alone(
-    writer: LogWriter, at: int, wall_ms: int, c: Collection, raw: bytes, id_key: bytes, line: bytes,
-    session: SessionPart | None, acknowledge: Acknowledge,
+    writer: LogWriter,
+    at: int,
+    wall_ms: int,
+    c: Collection,
+    raw: bytes,
+    id_key: bytes,
+    line: bytes,
+    session: SessionPart | None,
+    acknowledge: Acknowledge,
 ) -> bool:
     """Do what a unit of one `insert` of a plain document does to an unsharded collection.
 
@@ -346,7 +358,11 @@ def insert_alone(
     done, for all else.
     """
     if (
-        c.secondary or c.options or c.claims is not None or c.busy is not None or c.dropped
+        c.secondary
+        or c.options
+        or c.claims is not None
+        or c.busy is not None
+        or c.dropped
         or id_key in c.ids
     ):
         return False

@@ -55,7 +55,9 @@ def with_faults(world: World) -> World:
     faults = Faults()
     liveness = world.liveness
     return replace(
-        world, faults=faults, network=FaultyNetwork(world.network, faults),
+        world,
+        faults=faults,
+        network=FaultyNetwork(world.network, faults),
         disk=FaultyDisk(faults, durable=cast("RealDisk", world.disk).durable),
         liveness=None if liveness is None else _FaultyLiveness(liveness, faults),
     )
@@ -207,7 +209,11 @@ class FaultyNetwork:
         return await self._network.listen(host, port, factory, shared=shared)
 
     async def connect(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *,
+        self,
+        host: str,
+        port: int,
+        factory: Callable[[], asyncio.Protocol],
+        *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
         """Open a connection; while the other side is cut off, wait for as long as that takes."""
@@ -216,7 +222,9 @@ class FaultyNetwork:
         await asyncio.sleep(2 * self._faults.delay_seconds)
         protocol = factory()
         await self._network.connect(
-            host, port, lambda: _Line(protocol, self._faults, address, silent_seconds),
+            host,
+            port,
+            lambda: _Line(protocol, self._faults, address, silent_seconds),
             silent_seconds=silent_seconds,
         )
         return protocol
@@ -244,7 +252,8 @@ class _FaultyLiveness:
         faults.listeners[self] = self._forward
 
     def send(
-        self, messages: dict[Address, bytes],
+        self,
+        messages: dict[Address, bytes],
         greeting: Callable[[], Generator[bytes, bytes, object]],
     ) -> None:
         """Take what is to be sent from now on, to those who can be reached."""
@@ -254,7 +263,8 @@ class _FaultyLiveness:
     def _forward(self) -> None:
         if self._greeting is not None:
             reached = {
-                address: message for address, message in self._messages.items()
+                address: message
+                for address, message in self._messages.items()
                 if address not in self._faults.cut_off
             }
             self._liveness.send(reached, self._greeting)

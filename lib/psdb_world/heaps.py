@@ -74,4 +74,3 @@ def resident_bytes() -> int:
     """Return how much of the process is in memory."""
     with open(_STATM, encoding="ascii") as file:  # noqa: PTH123 -- a port of the world
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-

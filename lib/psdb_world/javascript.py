@@ -82,8 +82,12 @@ class Slot:
     def _start(self, heap_bytes: int) -> subprocess.Popen[bytes]:
         self._process = process = subprocess.Popen(  # noqa: S603 -- our own program
             [sys.executable, "-I", _PROGRAM, str(heap_bytes)],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-            cwd="/", env={}, start_new_session=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            env={},
+            start_new_session=True,
         )
         self._heap_bytes = heap_bytes
         assert process.stdout is not None

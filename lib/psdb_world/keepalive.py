@@ -44,7 +44,8 @@ def watch_server(connected: Any, silent_seconds: float = SILENT_SECONDS_MAX) -> 
 def _keep_alive(one: Any, idle_seconds: int) -> None:
     one.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for names, value in (
-        (("TCP_KEEPIDLE", "TCP_KEEPALIVE"), idle_seconds), (("TCP_KEEPINTVL",), _PROBE_SECONDS),
+        (("TCP_KEEPIDLE", "TCP_KEEPALIVE"), idle_seconds),
+        (("TCP_KEEPINTVL",), _PROBE_SECONDS),
         (("TCP_KEEPCNT",), _PROBES),
     ):
         option = next((getattr(socket, name) for name in names if hasattr(socket, name)), None)

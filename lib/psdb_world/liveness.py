@@ -127,9 +127,9 @@ class RealLiveness:
             if time.monotonic() - self._alive <= STALL_SECONDS_MAX:
                 _send(peers, messages)
             missing = [address for address in messages if address not in peers]
-            _connect_one(peers, missing, again, lambda address: _Peer(
-                address, self._greeting(), self._tls
-            ))
+            _connect_one(
+                peers, missing, again, lambda address: _Peer(address, self._greeting(), self._tls)
+            )
         for peer in peers.values():
             peer.close()
 
@@ -145,7 +145,9 @@ def _send(peers: dict[Address, _Peer], messages: dict[Address, bytes]) -> None:
 
 
 def _connect_one(
-    peers: dict[Address, _Peer], missing: list[Address], again: dict[Address, float],
+    peers: dict[Address, _Peer],
+    missing: list[Address],
+    again: dict[Address, float],
     connect: Callable[[Address], _Peer],
 ) -> None:
     """Try to connect to one peer: several that are out of reach must not silence the others."""

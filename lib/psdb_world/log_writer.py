@@ -174,9 +174,7 @@ class RealLog:
         self._entries = Entries(clock)
         self._kept = KeptLines()
         form = Readable(colours=colours) if readable else as_json
-        self.logger: Logger = make_logger(
-            self, (self._entries, self._kept, form), service=service
-        )
+        self.logger: Logger = make_logger(self, (self._entries, self._kept, form), service=service)
         if output is not None:
             output.on_lost = self._tell_lost
 

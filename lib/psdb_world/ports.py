@@ -225,7 +225,11 @@ class Network(Protocol):
         ...
 
     async def connect(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *,
+        self,
+        host: str,
+        port: int,
+        factory: Callable[[], asyncio.Protocol],
+        *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
         """Open a connection and return its protocol; raise OSError on failure.
@@ -284,7 +288,8 @@ class Liveness(Protocol):
     """Sends messages to other processes again and again, however busy this one's event loop is."""
 
     def send(
-        self, messages: dict[tuple[str, int], bytes],
+        self,
+        messages: dict[tuple[str, int], bytes],
         greeting: Callable[[], Generator[bytes, bytes, object]],
     ) -> None:
         """Take what is to be sent from now on.

@@ -292,7 +292,9 @@ class RealDisk:
         """Tell whether a thread is idle and its last pieces of work took under a millisecond."""
         worker = self._workers.get(thread)
         return (
-            worker is not None and not worker.unfinished and worker.quick_run >= self._quick_run
+            worker is not None
+            and not worker.unfinished
+            and worker.quick_run >= self._quick_run
             and FILES.is_whole  # else it may have to wait for a descriptor
         )
 
@@ -381,19 +383,18 @@ class RealNetwork:
             sockets = await _listening(host, port, shared=shared)
             return TlsListener(sockets, self._tls, factory, self._log)
         server = await loop.create_server(
-            factory,
-            host,
-            port,
-            backlog=LISTEN_BACKLOG,
-            reuse_address=True,
-            reuse_port=shared,
+            factory, host, port, backlog=LISTEN_BACKLOG, reuse_address=True, reuse_port=shared
         )
         for one in server.sockets:
             keepalive.watch_clients(one)
         return RealListener(server, server.sockets[0].getsockname()[1])
 
     async def connect(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *,
+        self,
+        host: str,
+        port: int,
+        factory: Callable[[], asyncio.Protocol],
+        *,
         silent_seconds: float = keepalive.SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
         """Open a connection; OSError on failure."""
@@ -436,7 +437,10 @@ def _has_glibc() -> bool:
 
 
 def real_world(
-    seed: int | None = None, log: Logger | None = None, *, durable: bool = True,
+    seed: int | None = None,
+    log: Logger | None = None,
+    *,
+    durable: bool = True,
     tls: Tls | None = None,
 ) -> World:
     """Return a world of real things; `seed` makes generated ids repeat, for tests only.
@@ -448,8 +452,16 @@ def real_world(
     log = log or RealLog(clock).logger
     network: Network = RealNetwork(tls, log.bind(component="NETWORK"))
     return World(
-        clock, Random(seed, clock), disk, network, log, _Scripts(), RealLiveness(tls),
-        RealMemory() if _has_glibc() else None, secrets.token_bytes, tls=tls,
+        clock,
+        Random(seed, clock),
+        disk,
+        network,
+        log,
+        _Scripts(),
+        RealLiveness(tls),
+        RealMemory() if _has_glibc() else None,
+        secrets.token_bytes,
+        tls=tls,
     )
 
 

@@ -18,8 +18,10 @@ from psdb_base.certificates import Certificate, membership, read_certificate
 MODES: Final = ("disabled", "allowTLS", "preferTLS", "requireTLS")
 MEMBERSHIP: Final = ("keyFile", "sendKeyFile", "sendX509", "x509")
 PROTOCOLS: Final = {
-    "TLS1_0": ssl.Options(0), "TLS1_1": ssl.Options(0),  # never spoken: RFC 8996
-    "TLS1_2": ssl.OP_NO_TLSv1_2, "TLS1_3": ssl.OP_NO_TLSv1_3,
+    "TLS1_0": ssl.Options(0),
+    "TLS1_1": ssl.Options(0),  # never spoken: RFC 8996
+    "TLS1_2": ssl.OP_NO_TLSv1_2,
+    "TLS1_3": ssl.OP_NO_TLSv1_3,
 }
 
 
@@ -84,7 +86,10 @@ class Tls:
         options = self.options
         certificate = _certificate(options.certificate_key_file)
         incoming = _context(
-            options, ssl.PROTOCOL_TLS_SERVER, options.certificate_key_file, options.password,
+            options,
+            ssl.PROTOCOL_TLS_SERVER,
+            options.certificate_key_file,
+            options.password,
             options.cluster_ca_file or options.ca_file,
         )
         if options.without_certificates and not options.invalid_certificates:
@@ -178,7 +183,5 @@ def _context(
     context.check_hostname = side == ssl.PROTOCOL_TLS_CLIENT and not (
         options.invalid_hostnames or options.invalid_certificates
     )
-    context.verify_mode = (
-        ssl.CERT_NONE if options.invalid_certificates else ssl.CERT_REQUIRED
-    )
+    context.verify_mode = ssl.CERT_NONE if options.invalid_certificates else ssl.CERT_REQUIRED
     return context

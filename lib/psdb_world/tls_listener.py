@@ -40,7 +40,10 @@ class TlsListener:
     """
 
     def __init__(
-        self, sockets: list[socket.socket], tls: Tls, factory: Callable[[], asyncio.Protocol],
+        self,
+        sockets: list[socket.socket],
+        tls: Tls,
+        factory: Callable[[], asyncio.Protocol],
         log: Logger,
     ) -> None:
         self._sockets = sockets
@@ -95,7 +98,7 @@ class TlsListener:
                 if not secure and not self._tls.takes_plain:
                     raise ssl.SSLError("the server is configured to only allow SSL connections")
                 await asyncio.get_running_loop().connect_accepted_socket(
-                    self._factory, client, ssl=self._tls.incoming if secure else None,
+                    self._factory, client, ssl=self._tls.incoming if secure else None
                 )
         except (OSError, TimeoutError) as error:
             self._refused(client, error)
@@ -109,9 +112,11 @@ class TlsListener:
             remote = "{}:{}".format(*client.getpeername()[:2])
         client.close()
         self._log.info(
-            22988, "Error receiving request from client. Ending connection from remote",
+            22988,
+            "Error receiving request from client. Ending connection from remote",
             error={
-                "code": 141, "codeName": "SSLHandshakeFailed",
+                "code": 141,
+                "codeName": "SSLHandshakeFailed",
                 "errmsg": str(error) or "it took too long",
             },
             remote=remote,

@@ -20,10 +20,12 @@ def columns(head: Sequence[str], rows: Sequence[Sequence[object]], least: int = 
     first, *others = (max(map(len, column)) for column in zip(*cells, strict=True))
     widths = [max(width, least) for width in others]
     return [
-        "  ".join([
-            f"{row[0]:<{first}}",
-            *(f"{cell:>{width}}" for cell, width in zip(row[1:], widths, strict=True)),
-        ])
+        "  ".join(
+            [
+                f"{row[0]:<{first}}",
+                *(f"{cell:>{width}}" for cell, width in zip(row[1:], widths, strict=True)),
+            ]
+        )
         for row in cells
     ]
 

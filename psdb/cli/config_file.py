@@ -88,43 +88,43 @@ def _text(value: Any) -> str:
     return str(value)
 
 
-OPTIONS: Final[dict[str, Callable[[Any, str], list[str]]]] = {
-    "net.bindIp": _flag("--bind_ip"),
-    "net.bindIpAll": _switch("--bind_ip_all", True),
-    "net.compression.compressors": _flag("--networkMessageCompressors"),
-    "net.maxIncomingConnections": _flag("--maxConns"),
-    "net.sharedPort": _flag("--sharedPort"),
-    "net.metricsPort": _flag("--metricsPort"),
-    "net.port": _flag("--port"),
-    "net.tls.mode": _flag("--tlsMode"),
-    "operationProfiling.mode": _mode,
-    "operationProfiling.slowOpSampleRate": _flag("--slowOpSampleRate"),
-    "operationProfiling.slowOpThresholdMs": _flag("--slowms"),
-    "processManagement.fork": _only(False),
-    "replication.oplogSizeMB": _flag("--oplogSize"),
-    "replication.replSetName": _set_name,
-    "security.authorization": _authorization,
-    "security.clusterAuthMode": _flag("--clusterAuthMode"),
-    "security.keyFile": _flag("--keyFile"),
-    "security.javascriptEnabled": _switch("--noscripting", False),
-    "security.transitionToAuth": _switch("--transitionToAuth", True),
-    "sharding.clusterRole": _role,
-    "sharding.configDB": _flag("--configdb"),
-    "storage.cacheSizeMB": _flag("--cacheSizeMB"),
-    "storage.dbPath": _flag("--dbpath"),
-    "storage.durability": _flag("--durability"),
-    "storage.oplogMinRetentionHours": _flag("--oplogMinRetentionHours"),
-    "storage.wiredTiger.engineConfig.cacheSizeGB": _flag("--wiredTigerCacheSizeGB"),
-    "systemLog.destination": _only("file"),
-    "systemLog.logAppend": _only(True),
-    "systemLog.path": _flag("--logpath"),
-    "systemLog.quiet": _switch("--quiet", True),
-    "systemLog.verbosity": _verbosity,
-} | {
-    name: _flag(flag) for name, flag in CONFIG_FLAGS.items()
-} | {
-    name: _switch(flag, True) for name, flag in CONFIG_SWITCHES.items()
-}
+OPTIONS: Final[dict[str, Callable[[Any, str], list[str]]]] = (
+    {
+        "net.bindIp": _flag("--bind_ip"),
+        "net.bindIpAll": _switch("--bind_ip_all", True),
+        "net.compression.compressors": _flag("--networkMessageCompressors"),
+        "net.maxIncomingConnections": _flag("--maxConns"),
+        "net.sharedPort": _flag("--sharedPort"),
+        "net.metricsPort": _flag("--metricsPort"),
+        "net.port": _flag("--port"),
+        "net.tls.mode": _flag("--tlsMode"),
+        "operationProfiling.mode": _mode,
+        "operationProfiling.slowOpSampleRate": _flag("--slowOpSampleRate"),
+        "operationProfiling.slowOpThresholdMs": _flag("--slowms"),
+        "processManagement.fork": _only(False),
+        "replication.oplogSizeMB": _flag("--oplogSize"),
+        "replication.replSetName": _set_name,
+        "security.authorization": _authorization,
+        "security.clusterAuthMode": _flag("--clusterAuthMode"),
+        "security.keyFile": _flag("--keyFile"),
+        "security.javascriptEnabled": _switch("--noscripting", False),
+        "security.transitionToAuth": _switch("--transitionToAuth", True),
+        "sharding.clusterRole": _role,
+        "sharding.configDB": _flag("--configdb"),
+        "storage.cacheSizeMB": _flag("--cacheSizeMB"),
+        "storage.dbPath": _flag("--dbpath"),
+        "storage.durability": _flag("--durability"),
+        "storage.oplogMinRetentionHours": _flag("--oplogMinRetentionHours"),
+        "storage.wiredTiger.engineConfig.cacheSizeGB": _flag("--wiredTigerCacheSizeGB"),
+        "systemLog.destination": _only("file"),
+        "systemLog.logAppend": _only(True),
+        "systemLog.path": _flag("--logpath"),
+        "systemLog.quiet": _switch("--quiet", True),
+        "systemLog.verbosity": _verbosity,
+    }
+    | {name: _flag(flag) for name, flag in CONFIG_FLAGS.items()}
+    | {name: _switch(flag, True) for name, flag in CONFIG_SWITCHES.items()}
+)
 """Options of the file by their path, and the flags each stands for."""
 
 MEANINGLESS: Final = {

@@ -25,20 +25,51 @@ EXIT_BAD_OPTIONS: Final = 2
 DEFAULT_PORTS: Final = {"up": 27017, "router": 27017, "shardsvr": 27018, "configsvr": 27019}
 
 NOT_HONOURED: Final = (
-    "--auditDestination", "--auditFilter", "--auditFormat", "--auditPath",
-    "--clusterIpSourceAllowlist", "--configsvrMode",
-    "--cpu", "--directoryperdb", "--enableMajorityReadConcern", "--filePermissions",
-    "--fork", "--install", "--ipv6", "--journal", "--journalCommitInterval",
-    "--logappend", "--logRotate", "--nojournal", "--noauth",
-    "--notablescan", "--nounixsocket", "--objcheck", "--pidfilepath",
-    "--redactClientLogData", "--repair",
-    "--sslMode", "--storageEngine", "--syslog", "--timeStampFormat",
-    "--timeZoneInfo", "--tlsCertificateSelector", "--tlsClusterAuthX509Attributes",
-    "--tlsClusterAuthX509ExtensionValue", "--tlsClusterCertificateSelector", "--tlsFIPSMode",
-    "--tlsLogVersions", "--unixSocketPrefix", "--upgrade",
+    "--auditDestination",
+    "--auditFilter",
+    "--auditFormat",
+    "--auditPath",
+    "--clusterIpSourceAllowlist",
+    "--configsvrMode",
+    "--cpu",
+    "--directoryperdb",
+    "--enableMajorityReadConcern",
+    "--filePermissions",
+    "--fork",
+    "--install",
+    "--ipv6",
+    "--journal",
+    "--journalCommitInterval",
+    "--logappend",
+    "--logRotate",
+    "--nojournal",
+    "--noauth",
+    "--notablescan",
+    "--nounixsocket",
+    "--objcheck",
+    "--pidfilepath",
+    "--redactClientLogData",
+    "--repair",
+    "--sslMode",
+    "--storageEngine",
+    "--syslog",
+    "--timeStampFormat",
+    "--timeZoneInfo",
+    "--tlsCertificateSelector",
+    "--tlsClusterAuthX509Attributes",
+    "--tlsClusterAuthX509ExtensionValue",
+    "--tlsClusterCertificateSelector",
+    "--tlsFIPSMode",
+    "--tlsLogVersions",
+    "--unixSocketPrefix",
+    "--upgrade",
 )
 STORAGE_FLAGS: Final = (
-    "cacheSizeMB", "durability", "oplogMinRetentionHours", "oplogSize", "profile",
+    "cacheSizeMB",
+    "durability",
+    "oplogMinRetentionHours",
+    "oplogSize",
+    "profile",
     "wiredTigerCacheSizeGB",
 )
 """Settings of those that keep data, None where the default holds."""
@@ -62,7 +93,10 @@ class _NotHonoured(argparse.Action):
     """A flag that MongoDB has and PSDB has not yet."""
 
     def __call__(
-        self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any,
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        values: Any,
         option_string: str | None = None,
     ) -> None:
         del namespace, values
@@ -73,7 +107,10 @@ class _SetParameter(argparse.Action):
     """`--setParameter name=value`, any number of times."""
 
     def __call__(
-        self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any,
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        values: Any,
         option_string: str | None = None,
     ) -> None:
         del option_string
@@ -169,40 +206,84 @@ def _set(text: str) -> SetAddress:
 
 def _server_flags(parser: argparse.ArgumentParser, command: str) -> None:
     """Add the flags that every server command takes."""
-    parser.add_argument("--port", type=_port, default=DEFAULT_PORTS[command],
-                        help="port to listen on (%(default)s; 0 takes a free one)")
-    parser.add_argument("--bind_ip", default="127.0.0.1", metavar="ADDRESSES",
-                        help="addresses to listen on, by comma (%(default)s)")
+    parser.add_argument(
+        "--port",
+        type=_port,
+        default=DEFAULT_PORTS[command],
+        help="port to listen on (%(default)s; 0 takes a free one)",
+    )
+    parser.add_argument(
+        "--bind_ip",
+        default="127.0.0.1",
+        metavar="ADDRESSES",
+        help="addresses to listen on, by comma (%(default)s)",
+    )
     parser.add_argument("--bind_ip_all", action="store_true", help="listen on all addresses")
     parser.add_argument("--logpath", metavar="FILE", help="write the log to a file")
-    parser.add_argument("-v", "--verbose", action="count", default=0,
-                        help="log debug lines as well")
-    parser.add_argument("--quiet", action="store_true",
-                        help="log no line for each connection")
-    parser.add_argument("--setParameter", action=_SetParameter, dest="parameters",
-                        metavar="NAME=VALUE", help="set a server parameter")
-    parser.add_argument("-f", "--config", metavar="FILE",
-                        help="options in mongod's YAML; flags win over them")
-    parser.add_argument("--slowms", type=_milliseconds, metavar="MS",
-                        help="log commands that take so long (100)")
-    parser.add_argument("--slowOpSampleRate", type=_share, metavar="SHARE",
-                        help="and this share of them, 0 to 1 (1)")
-    parser.add_argument("--metricsPort", type=_port, metavar="PORT",
-                        help="give Prometheus this server's figures there, over HTTP")
+    parser.add_argument(
+        "-v", "--verbose", action="count", default=0, help="log debug lines as well"
+    )
+    parser.add_argument("--quiet", action="store_true", help="log no line for each connection")
+    parser.add_argument(
+        "--setParameter",
+        action=_SetParameter,
+        dest="parameters",
+        metavar="NAME=VALUE",
+        help="set a server parameter",
+    )
+    parser.add_argument(
+        "-f", "--config", metavar="FILE", help="options in mongod's YAML; flags win over them"
+    )
+    parser.add_argument(
+        "--slowms", type=_milliseconds, metavar="MS", help="log commands that take so long (100)"
+    )
+    parser.add_argument(
+        "--slowOpSampleRate",
+        type=_share,
+        metavar="SHARE",
+        help="and this share of them, 0 to 1 (1)",
+    )
+    parser.add_argument(
+        "--metricsPort",
+        type=_port,
+        metavar="PORT",
+        help="give Prometheus this server's figures there, over HTTP",
+    )
     parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--faults", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("--noscripting", action="store_true",
-                        help="run no JavaScript ($where, $function, $accumulator, mapReduce)")
-    parser.add_argument("--auth", action="store_true",
-                        help="let only users who have logged in do what their roles allow")
-    parser.add_argument("--keyFile", metavar="FILE",
-                        help="the key by which the servers of a cluster know each other")
-    parser.add_argument("--transitionToAuth", action="store_true",
-                        help="have a key, and work with servers that have none yet")
-    parser.add_argument("--maxConns", type=_connections, default=CONNECTIONS_MAX, metavar="N",
-                        help="clients at once (%(default)s, or 80 %% of the open files allowed)")
-    parser.add_argument("--networkMessageCompressors", default="snappy,zstd,zlib",
-                        metavar="NAMES", help="compressors to offer, or 'disabled'")
+    parser.add_argument(
+        "--noscripting",
+        action="store_true",
+        help="run no JavaScript ($where, $function, $accumulator, mapReduce)",
+    )
+    parser.add_argument(
+        "--auth",
+        action="store_true",
+        help="let only users who have logged in do what their roles allow",
+    )
+    parser.add_argument(
+        "--keyFile",
+        metavar="FILE",
+        help="the key by which the servers of a cluster know each other",
+    )
+    parser.add_argument(
+        "--transitionToAuth",
+        action="store_true",
+        help="have a key, and work with servers that have none yet",
+    )
+    parser.add_argument(
+        "--maxConns",
+        type=_connections,
+        default=CONNECTIONS_MAX,
+        metavar="N",
+        help="clients at once (%(default)s, or 80 %% of the open files allowed)",
+    )
+    parser.add_argument(
+        "--networkMessageCompressors",
+        default="snappy,zstd,zlib",
+        metavar="NAMES",
+        help="compressors to offer, or 'disabled'",
+    )
     tls_options.add_server_flags(parser)
     for flag in NOT_HONOURED:
         parser.add_argument(flag, action=_NotHonoured, nargs="?", help=argparse.SUPPRESS)
@@ -210,24 +291,48 @@ def _server_flags(parser: argparse.ArgumentParser, command: str) -> None:
 
 def _storage_flags(parser: argparse.ArgumentParser, default: str) -> None:
     """Add the flags of the commands that keep data."""
-    parser.add_argument("--dbpath", default=default, metavar="DIR",
-                        help="where the data are kept (%(default)s)")
+    parser.add_argument(
+        "--dbpath", default=default, metavar="DIR", help="where the data are kept (%(default)s)"
+    )
     cache = parser.add_mutually_exclusive_group()
-    cache.add_argument("--cacheSizeMB", type=_megabytes, metavar="MB",
-                       help="memory for records that are saved; others are read back from disk "
-                            "(half of the memory beyond 1 GB, at least 256)")
-    cache.add_argument("--wiredTigerCacheSizeGB", type=_cache_gigabytes, metavar="GB",
-                       help="the same in MongoDB's words")
-    parser.add_argument("--oplogSize", type=_megabytes, metavar="MB",
-                        help="the journal keeps the last so many megabytes (990)")
-    parser.add_argument("--profile", type=int, choices=(0, 1, 2), metavar="LEVEL",
-                        help="profile databases without a level of their own: 0 nothing, 1 what "
-                             "is slow, 2 all (0)")
-    parser.add_argument("--durability", choices=("disk", "none"),
-                        help="none: acknowledge writes before they are on the disk, for tests "
-                             "whose data nobody keeps (disk)")
-    parser.add_argument("--oplogMinRetentionHours", type=_hours, metavar="HOURS",
-                        help="and what is younger than this, whatever its size (0)")
+    cache.add_argument(
+        "--cacheSizeMB",
+        type=_megabytes,
+        metavar="MB",
+        help="memory for records that are saved; others are read back from disk "
+        "(half of the memory beyond 1 GB, at least 256)",
+    )
+    cache.add_argument(
+        "--wiredTigerCacheSizeGB",
+        type=_cache_gigabytes,
+        metavar="GB",
+        help="the same in MongoDB's words",
+    )
+    parser.add_argument(
+        "--oplogSize",
+        type=_megabytes,
+        metavar="MB",
+        help="the journal keeps the last so many megabytes (990)",
+    )
+    parser.add_argument(
+        "--profile",
+        type=int,
+        choices=(0, 1, 2),
+        metavar="LEVEL",
+        help="profile databases without a level of their own: 0 nothing, 1 what is slow, 2 all (0)",
+    )
+    parser.add_argument(
+        "--durability",
+        choices=("disk", "none"),
+        help="none: acknowledge writes before they are on the disk, for tests "
+        "whose data nobody keeps (disk)",
+    )
+    parser.add_argument(
+        "--oplogMinRetentionHours",
+        type=_hours,
+        metavar="HOURS",
+        help="and what is younger than this, whatever its size (0)",
+    )
 
 
 @cache
@@ -236,7 +341,8 @@ def build_parser() -> argparse.ArgumentParser:
     from psdb_base.version import PSDB_VERSION
 
     parser = _Parser(
-        prog="psdb", allow_abbrev=False,
+        prog="psdb",
+        allow_abbrev=False,
         description="A MongoDB-wire-compatible sharded document database in Python.",
     )
     parser.add_argument("--version", action="version", version=f"psdb {PSDB_VERSION}")
@@ -246,45 +352,91 @@ def build_parser() -> argparse.ArgumentParser:
     _server_flags(up, "up")
     _storage_flags(up, "psdb-data")
     for name, text in _COUNTS.items():
-        up.add_argument(f"--{name}", type=_routers if name == "routers" else int, default=1,
-                        metavar="N",
-                        help=f"number of {text} (%(default)s); more are processes of their own")
-    up.add_argument("--replset", metavar="NAME", default="",
-                    help="start a plain replica set of this name, without a router")
-    up.add_argument("--dashboard", type=_port, nargs="?", const=0, metavar="PORT",
-                    help="show the cluster in the browser, on loopback (8081)")
-    up.add_argument("--dashboardWrites", action="store_true",
-                    help="let the dashboard change things where nobody has to log in")
+        up.add_argument(
+            f"--{name}",
+            type=_routers if name == "routers" else int,
+            default=1,
+            metavar="N",
+            help=f"number of {text} (%(default)s); more are processes of their own",
+        )
+    up.add_argument(
+        "--replset",
+        metavar="NAME",
+        default="",
+        help="start a plain replica set of this name, without a router",
+    )
+    up.add_argument(
+        "--dashboard",
+        type=_port,
+        nargs="?",
+        const=0,
+        metavar="PORT",
+        help="show the cluster in the browser, on loopback (8081)",
+    )
+    up.add_argument(
+        "--dashboardWrites",
+        action="store_true",
+        help="let the dashboard change things where nobody has to log in",
+    )
 
     router = commands.add_parser("router", allow_abbrev=False, help="start a router (mongos)")
     _server_flags(router, "router")
-    router.add_argument("--configdb", required=True, type=_address, metavar="HOST:PORT",
-                        help="the config server")
+    router.add_argument(
+        "--configdb", required=True, type=_address, metavar="HOST:PORT", help="the config server"
+    )
     for one in (up, router):
-        one.add_argument("--sharedPort", type=_port, metavar="PORT",
-                         help="a port of all routers together, for clients with loadBalanced=true")
+        one.add_argument(
+            "--sharedPort",
+            type=_port,
+            metavar="PORT",
+            help="a port of all routers together, for clients with loadBalanced=true",
+        )
 
-    for name, text in (("shardsvr", "start a shard (mongod --shardsvr)"),
-                       ("configsvr", "start a config server (mongod --configsvr)")):
+    for name, text in (
+        ("shardsvr", "start a shard (mongod --shardsvr)"),
+        ("configsvr", "start a config server (mongod --configsvr)"),
+    ):
         member = commands.add_parser(name, allow_abbrev=False, help=text)
         _server_flags(member, name)
         _storage_flags(member, "/data/db")
-        member.add_argument("--replSet", metavar="NAME", default="",
-                            help="belong to the replica set of this name")
+        member.add_argument(
+            "--replSet", metavar="NAME", default="", help="belong to the replica set of this name"
+        )
         member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
 
     initiate = commands.add_parser(
-        "initiate", allow_abbrev=False,
+        "initiate",
+        allow_abbrev=False,
         help="make replica sets of running members, and shards of replica sets",
     )
-    initiate.add_argument("--configdb", type=_set, metavar="SET/HOST:PORT,…",
-                          help="the config servers, to be made a replica set")
-    initiate.add_argument("--shard", type=_set, action="append", default=[], dest="shards",
-                          metavar="SET/HOST:PORT,…", help="a shard's members; may be repeated")
-    initiate.add_argument("--router", type=_address, metavar="HOST:PORT",
-                          help="the router through which the shards are added")
-    initiate.add_argument("--timeout", type=float, default=120.0, metavar="SECONDS",
-                          help="how long to wait for all of it (%(default)s)")
+    initiate.add_argument(
+        "--configdb",
+        type=_set,
+        metavar="SET/HOST:PORT,…",
+        help="the config servers, to be made a replica set",
+    )
+    initiate.add_argument(
+        "--shard",
+        type=_set,
+        action="append",
+        default=[],
+        dest="shards",
+        metavar="SET/HOST:PORT,…",
+        help="a shard's members; may be repeated",
+    )
+    initiate.add_argument(
+        "--router",
+        type=_address,
+        metavar="HOST:PORT",
+        help="the router through which the shards are added",
+    )
+    initiate.add_argument(
+        "--timeout",
+        type=float,
+        default=120.0,
+        metavar="SECONDS",
+        help="how long to wait for all of it (%(default)s)",
+    )
 
     tls_options.add_tool_flags(initiate)
     _add_test_server(commands)
@@ -298,30 +450,66 @@ def build_parser() -> argparse.ArgumentParser:
 def _add_test_server(commands: Any) -> None:
     """Add `psdb testserver`."""
     tests = commands.add_parser(
-        "testserver", allow_abbrev=False,
+        "testserver",
+        allow_abbrev=False,
         help="servers for a test run in any language: they end with it and leave nothing",
         usage="psdb testserver [FLAGS] [-- COMMAND …]",
     )
     kind = tests.add_mutually_exclusive_group()
-    kind.add_argument("--members", type=int, default=1, metavar="N",
-                      help="a replica set of so many members (%(default)s)")
+    kind.add_argument(
+        "--members",
+        type=int,
+        default=1,
+        metavar="N",
+        help="a replica set of so many members (%(default)s)",
+    )
     kind.add_argument("--standalone", action="store_true", help="one server without a replica set")
-    kind.add_argument("--shards", type=int, default=0, metavar="N",
-                      help="a sharded cluster of so many shards")
-    for name, text in (("replicas", "members of each shard"), ("routers", "routers"),
-                       ("configsvrs", "config servers")):
-        tests.add_argument(f"--{name}", type=int, default=1, metavar="N",
-                           help=f"number of {text} of the cluster (%(default)s)")
-    tests.add_argument("--port", type=_port, default=0, metavar="PORT",
-                       help="port of the first server that clients use (any free one)")
-    tests.add_argument("--durability", choices=("disk", "none"), default="disk",
-                       help="none: acknowledge writes before they are on the disk (%(default)s)")
-    tests.add_argument("--setParameter", action=_SetParameter, dest="parameters",
-                       metavar="NAME=VALUE", help="set a server parameter")
-    tests.add_argument("--print-uri", action="store_true",
-                       help="print nothing but the connection string, on a line of its own")
-    tests.add_argument("program", nargs="*", metavar="COMMAND",
-                       help="run this with the connection string in MONGODB_URI, then end")
+    kind.add_argument(
+        "--shards", type=int, default=0, metavar="N", help="a sharded cluster of so many shards"
+    )
+    for name, text in (
+        ("replicas", "members of each shard"),
+        ("routers", "routers"),
+        ("configsvrs", "config servers"),
+    ):
+        tests.add_argument(
+            f"--{name}",
+            type=int,
+            default=1,
+            metavar="N",
+            help=f"number of {text} of the cluster (%(default)s)",
+        )
+    tests.add_argument(
+        "--port",
+        type=_port,
+        default=0,
+        metavar="PORT",
+        help="port of the first server that clients use (any free one)",
+    )
+    tests.add_argument(
+        "--durability",
+        choices=("disk", "none"),
+        default="disk",
+        help="none: acknowledge writes before they are on the disk (%(default)s)",
+    )
+    tests.add_argument(
+        "--setParameter",
+        action=_SetParameter,
+        dest="parameters",
+        metavar="NAME=VALUE",
+        help="set a server parameter",
+    )
+    tests.add_argument(
+        "--print-uri",
+        action="store_true",
+        help="print nothing but the connection string, on a line of its own",
+    )
+    tests.add_argument(
+        "program",
+        nargs="*",
+        metavar="COMMAND",
+        help="run this with the connection string in MONGODB_URI, then end",
+    )
 
 
 def _add_views(commands: Any) -> None:
@@ -331,35 +519,61 @@ def _add_views(commands: Any) -> None:
     ping.add_argument("--timeout", type=float, default=5.0, metavar="SECONDS")
     ping.add_argument("--ready", action="store_true", help="and whether a client can work there")
     status = commands.add_parser(
-        "status", allow_abbrev=False, help="show members, roles, lag and chunks of a cluster",
+        "status", allow_abbrev=False, help="show members, roles, lag and chunks of a cluster"
     )
     _add_server(status, "a router, or a member of a replica set")
     status.add_argument("--json", action="store_true", help="as one line of JSON")
-    status.add_argument("--watch", type=float, nargs="?", const=2.0, metavar="SECONDS",
-                        help="again and again (every %(const)s s)")
+    status.add_argument(
+        "--watch",
+        type=float,
+        nargs="?",
+        const=2.0,
+        metavar="SECONDS",
+        help="again and again (every %(const)s s)",
+    )
     shell = commands.add_parser(
-        "shell", allow_abbrev=False, help="look at data and change it, in a few words",
+        "shell", allow_abbrev=False, help="look at data and change it, in a few words"
     )
     _add_server(shell, "a server")
     dashboard = commands.add_parser(
-        "dashboard", allow_abbrev=False, help="show a running cluster in the browser",
+        "dashboard", allow_abbrev=False, help="show a running cluster in the browser"
     )
     _add_server(dashboard, "a router, or a member of a replica set")
-    dashboard.add_argument("--port", type=_port, metavar="PORT",
-                           help="where browsers find it (8081, or the next free one)")
-    dashboard.add_argument("--bind_ip", default="127.0.0.1", metavar="ADDRESS",
-                           help="address to listen on (%(default)s)")
-    dashboard.add_argument("--allowHost", action="append", default=[], metavar="HOST[:PORT]",
-                           help="a further name by which browsers reach it; may be repeated")
-    dashboard.add_argument("--allowWrites", action="store_true",
-                           help="let the page change things where nobody has to log in")
+    dashboard.add_argument(
+        "--port",
+        type=_port,
+        metavar="PORT",
+        help="where browsers find it (8081, or the next free one)",
+    )
+    dashboard.add_argument(
+        "--bind_ip",
+        default="127.0.0.1",
+        metavar="ADDRESS",
+        help="address to listen on (%(default)s)",
+    )
+    dashboard.add_argument(
+        "--allowHost",
+        action="append",
+        default=[],
+        metavar="HOST[:PORT]",
+        help="a further name by which browsers reach it; may be repeated",
+    )
+    dashboard.add_argument(
+        "--allowWrites",
+        action="store_true",
+        help="let the page change things where nobody has to log in",
+    )
     dashboard.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
 
 
 def _add_server(parser: argparse.ArgumentParser, what: str) -> None:
     parser.add_argument(
-        "addresses", nargs="?", default="127.0.0.1:27017", type=_addresses,
-        metavar="HOST:PORT[,…]|URI", help=f"{what} (%(default)s), of several the first to answer",
+        "addresses",
+        nargs="?",
+        default="127.0.0.1:27017",
+        type=_addresses,
+        metavar="HOST:PORT[,…]|URI",
+        help=f"{what} (%(default)s), of several the first to answer",
     )
     tls_options.add_tool_flags(parser)
 
@@ -401,8 +615,9 @@ def parse(argv: list[str]) -> argparse.Namespace:
         if options.sharedPort is not None and (options.replset or shape_of(options).is_one_process):
             parser.error("--sharedPort needs routers that are processes of their own: --routers 2")
         if options.logpath and not shape_of(options).is_one_process:
-            parser.error("--logpath does not go with several processes: each has its log in "
-                         "the dbpath")
+            parser.error(
+                "--logpath does not go with several processes: each has its log in the dbpath"
+            )
     return options
 
 
@@ -420,8 +635,9 @@ def _check_security(parser: argparse.ArgumentParser, options: argparse.Namespace
         parser.error("--transitionToAuth must be used with keyFile, and without --auth")
     needs_key = options.command == "router" or getattr(options, "replSet", "")
     if options.auth and needs_key and not options.keyFile and membership != "x509":
-        parser.error("--auth needs --keyFile where servers work together: by it they know each "
-                     "other")
+        parser.error(
+            "--auth needs --keyFile where servers work together: by it they know each other"
+        )
 
 
 def shape_of(options: argparse.Namespace) -> Shape:

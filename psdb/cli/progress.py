@@ -32,7 +32,12 @@ class Progress:
     """
 
     def __init__(
-        self, what: str, total: int, unit: str = "bytes", *, quiet: bool = False,
+        self,
+        what: str,
+        total: int,
+        unit: str = "bytes",
+        *,
+        quiet: bool = False,
         out: TextIO | None = None,
     ) -> None:
         self._what, self._total, self._unit = what, total, unit
@@ -98,7 +103,9 @@ class Progress:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
         self._clear()

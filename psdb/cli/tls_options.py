@@ -24,13 +24,13 @@ _FILES: Final = {
 """Flags with a value, their names in a configuration file below `net.tls`, and what they are."""
 _SWITCHES: Final = {
     "tlsAllowConnectionsWithoutCertificates": (
-        "allowConnectionsWithoutCertificates", "clients need no certificate"
+        "allowConnectionsWithoutCertificates",
+        "clients need no certificate",
     ),
-    "tlsAllowInvalidCertificates": (
-        "allowInvalidCertificates", "look at nobody's certificate"
-    ),
+    "tlsAllowInvalidCertificates": ("allowInvalidCertificates", "look at nobody's certificate"),
     "tlsAllowInvalidHostnames": (
-        "allowInvalidHostnames", "other servers may have certificates of another name"
+        "allowInvalidHostnames",
+        "other servers may have certificates of another name",
     ),
 }
 PASSWORDS: Final = ("tlsCertificateKeyFilePassword", "tlsClusterPassword")
@@ -42,15 +42,19 @@ CONFIG_SWITCHES: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in 
 
 def add_server_flags(parser: argparse.ArgumentParser) -> None:
     """Add the flags of a server's certificates."""
-    parser.add_argument("--tlsMode", metavar="MODE",
-                        help=f"encrypt connections: {', '.join(MODES)} (disabled)")
+    parser.add_argument(
+        "--tlsMode", metavar="MODE", help=f"encrypt connections: {', '.join(MODES)} (disabled)"
+    )
     for flag, (_, text) in _FILES.items():
         metavar = "FILE" if flag.endswith("File") else "TEXT"
         parser.add_argument(f"--{flag}", metavar=metavar, help=text)
     for flag, (_, text) in _SWITCHES.items():
         parser.add_argument(f"--{flag}", action="store_true", help=text)
-    parser.add_argument("--clusterAuthMode", metavar="MODE",
-                        help=f"how servers know each other: {', '.join(MEMBERSHIP)} (keyFile)")
+    parser.add_argument(
+        "--clusterAuthMode",
+        metavar="MODE",
+        help=f"how servers know each other: {', '.join(MEMBERSHIP)} (keyFile)",
+    )
 
 
 def tls_options(options: argparse.Namespace) -> TlsOptions | None:
@@ -80,14 +84,19 @@ def tls_options(options: argparse.Namespace) -> TlsOptions | None:
     if not options.tlsCertificateKeyFile:
         raise ValueError("need tlsCertificateKeyFile when TLS is enabled")
     return TlsOptions(
-        mode=mode, certificate_key_file=options.tlsCertificateKeyFile,
-        password=options.tlsCertificateKeyFilePassword, ca_file=options.tlsCAFile,
-        cluster_file=options.tlsClusterFile, cluster_password=options.tlsClusterPassword,
-        cluster_ca_file=options.tlsClusterCAFile, crl_file=options.tlsCRLFile,
+        mode=mode,
+        certificate_key_file=options.tlsCertificateKeyFile,
+        password=options.tlsCertificateKeyFilePassword,
+        ca_file=options.tlsCAFile,
+        cluster_file=options.tlsClusterFile,
+        cluster_password=options.tlsClusterPassword,
+        cluster_ca_file=options.tlsClusterCAFile,
+        crl_file=options.tlsCRLFile,
         without_certificates=options.tlsAllowConnectionsWithoutCertificates,
         invalid_certificates=options.tlsAllowInvalidCertificates,
         invalid_hostnames=options.tlsAllowInvalidHostnames,
-        disabled_protocols=_disabled(options.tlsDisabledProtocols), membership=membership,
+        disabled_protocols=_disabled(options.tlsDisabledProtocols),
+        membership=membership,
     )
 
 
@@ -175,8 +184,10 @@ _LOGIN: Final = {
     "authenticationDatabase": (None, "the database that knows the user (admin)"),
     "authenticationMechanism": (None, "how to log in, for example MONGODB-X509"),
 }
-_AS_ARGUMENT: Final = {"authenticationDatabase": "authSource",
-                       "authenticationMechanism": "authMechanism"}
+_AS_ARGUMENT: Final = {
+    "authenticationDatabase": "authSource",
+    "authenticationMechanism": "authMechanism",
+}
 
 
 def add_tool_flags(parser: argparse.ArgumentParser) -> None:

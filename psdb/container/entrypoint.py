@@ -27,8 +27,7 @@ _READY: Final = "PSDB is ready: "
 
 
 def main(
-    arguments: list[str], folder: Path = FOLDER,
-    start: Callable[[str, list[str]], Any] = os.execvp,
+    arguments: list[str], folder: Path = FOLDER, start: Callable[[str, list[str]], Any] = os.execvp
 ) -> int:
     """Prepare the data where they are new, then become the program."""
     arguments = as_psdb(arguments)
@@ -106,7 +105,9 @@ def _login(options: argparse.Namespace) -> dict[str, Any]:
         found["username"], found["password"] = options.first_user
     if options.tls is not None and options.tls.mode == "requireTLS":
         found |= {
-            "tls": True, "tlsCAFile": options.tls.ca_file, "tlsAllowInvalidHostnames": True,
+            "tls": True,
+            "tlsCAFile": options.tls.ca_file,
+            "tlsAllowInvalidHostnames": True,
             "tlsCertificateKeyFile": options.tls.certificate_key_file,
             "tlsCertificateKeyFilePassword": options.tls.password,
         }

@@ -36,12 +36,15 @@ def databases(visit: Visit, _asked: Document) -> Document:
     found = []
     for row in visit.watch.client.list_databases():
         names = visit.watch.client[row["name"]].list_collections(
-            filter={"name": {"$not": {"$regex": r"^system\."}}}, nameOnly=True,
+            filter={"name": {"$not": {"$regex": r"^system\."}}}, nameOnly=True
         )
-        found.append({
-            "name": row["name"], "bytes": int(row.get("sizeOnDisk", 0)),
-            "collections": sorted((one["name"] for one in names), key=str.lower),
-        })
+        found.append(
+            {
+                "name": row["name"],
+                "bytes": int(row.get("sizeOnDisk", 0)),
+                "collections": sorted((one["name"] for one in names), key=str.lower),
+            }
+        )
     return {"databases": found}
 
 
@@ -88,7 +91,8 @@ def documents(visit: Visit, asked: Document) -> Document:
         rows: Iterator[Document] = collection.aggregate(stages, maxTimeMS=QUERY_MS)
         return _page(rows, skip)
     cursor = collection.find(
-        typed(asked, "filter", dict, {}), typed(asked, "projection", dict, None),
+        typed(asked, "filter", dict, {}),
+        typed(asked, "projection", dict, None),
         max_time_ms=QUERY_MS,
     )
     sort = typed(asked, "sort", dict, {})
@@ -133,7 +137,8 @@ def explain(visit: Visit, asked: Document) -> Document:
     collection = collection_of(visit, asked)
     if str(asked.get("pipeline") or "").strip():
         command: Document = {
-            "aggregate": collection.name, "pipeline": pipeline_of(asked, writes=False),
+            "aggregate": collection.name,
+            "pipeline": pipeline_of(asked, writes=False),
             "cursor": {},
         }
     else:

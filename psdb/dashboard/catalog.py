@@ -54,14 +54,17 @@ class Catalog:
         """Look at the catalog; chunks only where something has moved."""
         self.shards = [
             {
-                "name": row["_id"], "role": "shard", "draining": bool(row.get("draining")),
+                "name": row["_id"],
+                "role": "shard",
+                "draining": bool(row.get("draining")),
                 "addresses": row["host"].rpartition("/")[2].split(","),
             }
             for row in config["shards"].find().sort("_id")
         ]
         latest = list(config["mongos"].find({}, {"ping": 1}).sort("ping", DESCENDING).limit(50))
         self.routers = sorted(
-            row["_id"] for row in latest
+            row["_id"]
+            for row in latest
             if (latest[0]["ping"] - row["ping"]).total_seconds() < _ROUTER_SECONDS
         )
         shards = config.client.admin.command("getShardMap")["map"]

@@ -19,7 +19,10 @@ BARS_MAX: Final = 24
 _DEPTH_MAX: Final = 3
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d([T ].*)?")
 _SPANS: Final = (  # the longest span in days, how its parts are named, and how long such a name is
-    (3, "%Y-%m-%d %H:00", 13), (75, "%Y-%m-%d", 10), (1500, "%Y-%m", 7), (math.inf, "%Y", 4),
+    (3, "%Y-%m-%d %H:00", 13),
+    (75, "%Y-%m-%d", 10),
+    (1500, "%Y-%m", 7),
+    (math.inf, "%Y", 4),
 )
 _MEASURES: Final = ("avg", "max", "min", "sum")
 
@@ -38,8 +41,13 @@ def fields_of(rows: Iterable[Document]) -> list[Document]:
                 kinds.setdefault(name, Counter())[kind] += 1
                 values.setdefault(name, set()).add(str(value)[:100])
     return [
-        {"name": name, "kind": found.most_common(1)[0][0], "distinct": len(values[name]),
-         "seen": found.total(), "list": name in lists}
+        {
+            "name": name,
+            "kind": found.most_common(1)[0][0],
+            "distinct": len(values[name]),
+            "seen": found.total(),
+            "list": name in lists,
+        }
         for name, found in kinds.items()
     ]
 
@@ -88,17 +96,26 @@ def chart(
     key, order, step = _key(collection, found, asked, limit_ms)
     group: Document = {"_id": key, "value": _measure(asked)}
     by_height = order == "height"
-    rows = list(collection.aggregate(
-        [*found, {"$group": group}, {"$sort": {"value": -1, "_id": 1} if by_height else {"_id": 1}},
-         {"$limit": (BARS_MAX if by_height else 500) + 1}], maxTimeMS=limit_ms,
-    ))
+    rows = list(
+        collection.aggregate(
+            [
+                *found,
+                {"$group": group},
+                {"$sort": {"value": -1, "_id": 1} if by_height else {"_id": 1}},
+                {"$limit": (BARS_MAX if by_height else 500) + 1},
+            ],
+            maxTimeMS=limit_ms,
+        )
+    )
     more = by_height and len(rows) > BARS_MAX
     return {
         "bars": [
             {"label": _label(row["_id"], step), "value": _plain(row["value"])}
-            for row in rows[: BARS_MAX if by_height else 500] if row["_id"] is not None
+            for row in rows[: BARS_MAX if by_height else 500]
+            if row["_id"] is not None
         ],
-        "order": order, "more": more,
+        "order": order,
+        "more": more,
     }
 
 
@@ -118,9 +135,15 @@ def _key(
         return path, "height", 0.0
     if kind == "number" and asked.get("distinct", 0) <= BARS_MAX:
         return path, "value", 0.0
-    ends = next(iter(collection.aggregate([
-        *found, {"$group": {"_id": None, "low": {"$min": path}, "high": {"$max": path}}},
-    ], maxTimeMS=limit_ms)), None)
+    ends = next(
+        iter(
+            collection.aggregate(
+                [*found, {"$group": {"_id": None, "low": {"$min": path}, "high": {"$max": path}}}],
+                maxTimeMS=limit_ms,
+            )
+        ),
+        None,
+    )
     if ends is None or ends["low"] is None:
         return path, "value", 0.0
     low, high = ends["low"], ends["high"]

@@ -40,9 +40,11 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _listen(options: argparse.Namespace, visits: Visits) -> WebServer | None:
-    ports = [options.port] if options.port is not None else [
-        DEFAULT_PORT + number for number in range(TRIES)
-    ]
+    ports = (
+        [options.port]
+        if options.port is not None
+        else [DEFAULT_PORT + number for number in range(TRIES)]
+    )
     failed: OSError | None = None
     for port in ports:
         try:

@@ -32,13 +32,33 @@ _STATUS_MS: Final = 10_000
 _LOG_EVERY: Final = 5
 """An idle server's log is read each fifth time only: it is the dearest part."""
 KINDS: Final = ("insert", "query", "update", "delete", "getmore")
-_MONITORING: Final = frozenset({
-    "buildInfo", "currentOp", "endSessions", "getLog", "getShardMap", "hello", "isMaster",
-    "ismaster", "ping", "replSetGetStatus", "replSetHeartbeat", "replSetUpdatePosition",
-    "saslContinue", "saslStart", "serverStatus",
-})
+_MONITORING: Final = frozenset(
+    {
+        "buildInfo",
+        "currentOp",
+        "endSessions",
+        "getLog",
+        "getShardMap",
+        "hello",
+        "isMaster",
+        "ismaster",
+        "ping",
+        "replSetGetStatus",
+        "replSetHeartbeat",
+        "replSetUpdatePosition",
+        "saslContinue",
+        "saslStart",
+        "serverStatus",
+    }
+)
 _COUNTED: Final = _MONITORING | {
-    "aggregate", "bulkWrite", "delete", "find", "getMore", "insert", "update",
+    "aggregate",
+    "bulkWrite",
+    "delete",
+    "find",
+    "getMore",
+    "insert",
+    "update",
 }
 _SLOW: Final = '"id":51803,'
 
@@ -61,10 +81,13 @@ class OwnReads(CommandListener):
         if event.command_name in ("find", "getMore"):
             host, port = event.connection_id
             counts = self._counts.setdefault(f"{host}:{port}", Counter())
-            counts.update({
-                "query" if event.command_name == "find" else "getmore": 1, "reads": 1,
-                "readMicros": event.duration_micros,
-            })
+            counts.update(
+                {
+                    "query" if event.command_name == "find" else "getmore": 1,
+                    "reads": 1,
+                    "readMicros": event.duration_micros,
+                }
+            )
 
     def failed(self, event: CommandFailedEvent) -> None:
         """Count it all the same."""
@@ -114,10 +137,16 @@ class ServerWatch:
 
     def _run(self) -> None:
         client: MongoClient[Document] = MongoClient(
-            f"mongodb://{self.address}/", directConnection=True, appname=APP_NAME,
-            serverSelectionTimeoutMS=_ANSWER_MS, connectTimeoutMS=_ANSWER_MS,
-            socketTimeoutMS=_STATUS_MS, heartbeatFrequencyMS=_STATUS_MS, maxPoolSize=2,
-            serverMonitoringMode="poll", **self._login,
+            f"mongodb://{self.address}/",
+            directConnection=True,
+            appname=APP_NAME,
+            serverSelectionTimeoutMS=_ANSWER_MS,
+            connectTimeoutMS=_ANSWER_MS,
+            socketTimeoutMS=_STATUS_MS,
+            heartbeatFrequencyMS=_STATUS_MS,
+            maxPoolSize=2,
+            serverMonitoringMode="poll",
+            **self._login,
         )
         with client:
             while not self._stopping.is_set():
@@ -206,10 +235,13 @@ def counts_of(status: Document) -> dict[str, float]:
     """Return the counters that the charts are made of."""
     counts = {kind: float(status["opcounters"][kind]) for kind in KINDS}
     commands = status.get("metrics", {}).get("commands", {})
-    counts["command"] = float(sum(
-        row["total"] for name, row in commands.items()
-        if isinstance(row, dict) and "total" in row and name not in _COUNTED
-    ))
+    counts["command"] = float(
+        sum(
+            row["total"]
+            for name, row in commands.items()
+            if isinstance(row, dict) and "total" in row and name not in _COUNTED
+        )
+    )
     latencies = status.get("opLatencies", {})
     for name in ("read", "write"):
         row = latencies.get(f"{name}s", {"latency": 0, "ops": 0})
@@ -217,9 +249,7 @@ def counts_of(status: Document) -> dict[str, float]:
     return counts
 
 
-def rates_of(
-    before: dict[str, float], after: dict[str, float], seconds: float
-) -> dict[str, float]:
+def rates_of(before: dict[str, float], after: dict[str, float], seconds: float) -> dict[str, float]:
     """Return what happened a second."""
     return {name: max(0.0, count - before[name]) / seconds for name, count in after.items()}
 
@@ -259,7 +289,8 @@ def is_users(command: str) -> bool:
 def shown(row: Document, address: str) -> Document:
     """Return an operation as the page shows it."""
     command = {
-        name: value for name, value in row["command"].items()
+        name: value
+        for name, value in row["command"].items()
         if not name.startswith("$") and name not in ("lsid", "txnNumber")
     }
     return {

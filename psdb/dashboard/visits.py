@@ -87,14 +87,14 @@ class Visits:
         """
         login = {
             **self._way,
-            "username": str(asked.get("user") or ""), "password": str(asked.get("password") or ""),
+            "username": str(asked.get("user") or ""),
+            "password": str(asked.get("password") or ""),
             "authSource": str(asked.get("source") or "admin"),
         }
         if not login["username"]:
             raise RefusedError("a name is needed")
         client: MongoClient[Document] = MongoClient(
-            self._seeds, appname=APP_NAME, serverSelectionTimeoutMS=_ASK_MS,
-            **login,
+            self._seeds, appname=APP_NAME, serverSelectionTimeoutMS=_ASK_MS, **login
         )
         with client:
             try:

@@ -57,7 +57,9 @@ class Watch:
 
     def _connect(self, **more: Any) -> MongoClient[Document]:
         return MongoClient(
-            self._seeds, appname=APP_NAME, serverSelectionTimeoutMS=_ASK_MS,
+            self._seeds,
+            appname=APP_NAME,
+            serverSelectionTimeoutMS=_ASK_MS,
             **{**self._login, **more},
         )
 
@@ -83,8 +85,11 @@ class Watch:
         if address not in self._servers:
             raise ValueError(f"{address} is no server of this cluster")
         client: MongoClient[Document] = MongoClient(
-            f"mongodb://{address}/", directConnection=True, appname=APP_NAME,
-            serverSelectionTimeoutMS=_ASK_MS, **self._login,
+            f"mongodb://{address}/",
+            directConnection=True,
+            appname=APP_NAME,
+            serverSelectionTimeoutMS=_ASK_MS,
+            **self._login,
         )
         with client:
             client.admin.command(command)
@@ -163,21 +168,21 @@ class Watch:
     def _put_together(self) -> Document:
         servers = self._servers.values()
         slow = sorted(
-            (row for one in servers for row in tuple(one.slow)), key=lambda row: str(row["at"]),
+            (row for one in servers for row in tuple(one.slow)), key=lambda row: str(row["at"])
         )
         return {
             "sets": self._sets(),
             "routers": [
-                self._row(one) for one in servers if one.hello.get("msg") == "isdbgrid"
-                or one.address in self._catalog.routers
+                self._row(one)
+                for one in servers
+                if one.hello.get("msg") == "isdbgrid" or one.address in self._catalog.routers
             ],
             "chunks": self._catalog.chunks,
             "shards": [row["name"] for row in self._catalog.shards],
             "catalogError": self._catalog.error,
             "slow": slow[-100:][::-1],
             "operations": sorted(
-                (row for one in servers for row in one.operations or ()),
-                key=lambda row: -row["ms"],
+                (row for one in servers for row in one.operations or ()), key=lambda row: -row["ms"]
             )[:100],
         }
 
@@ -186,7 +191,8 @@ class Watch:
         silent = time.monotonic() - server.answered
         if silent > SILENT_SECONDS and server.state["role"] != "DOWN":
             return {
-                "address": server.address, "role": "SILENT",
+                "address": server.address,
+                "role": "SILENT",
                 "reason": f"no answer for {int(silent)} s",
             }
         return server.state
@@ -242,9 +248,7 @@ class Watch:
     def _read_catalog(self) -> None:
         """Read where the chunks are, where there is a router."""
         client = self._connect(event_listeners=[self._own])
-        config = client.get_database(
-            "config", read_preference=ReadPreference.SECONDARY_PREFERRED
-        )
+        config = client.get_database("config", read_preference=ReadPreference.SECONDARY_PREFERRED)
         while not self._stopping.wait(LOOK_SECONDS):
             if not any(one.hello.get("msg") == "isdbgrid" for one in self._servers.values()):
                 continue

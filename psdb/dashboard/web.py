@@ -28,7 +28,10 @@ BODY_BYTES_MAX: Final = 1_000_000
 LOCAL_NAMES: Final = ("127.0.0.1", "localhost", "[::1]")
 _PAGE: Final = Path(__file__).parent / "page"
 _KINDS: Final = {
-    ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml",
+    ".css": "text/css",
+    ".html": "text/html",
+    ".js": "text/javascript",
+    ".svg": "image/svg+xml",
 }
 _HEADERS: Final = {
     "Cache-Control": "no-store",
@@ -59,7 +62,8 @@ class WebServer(ThreadingHTTPServer):
         self.visits = visits
         self.files = {
             f"/{path.name}": (_KINDS[path.suffix], path.read_bytes())
-            for path in _PAGE.iterdir() if path.suffix in _KINDS
+            for path in _PAGE.iterdir()
+            if path.suffix in _KINDS
         }
         super().__init__(address, _Handler)
         port = self.server_port

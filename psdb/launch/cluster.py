@@ -38,9 +38,7 @@ class LocalCluster:
 
     """
 
-    def __init__(
-        self, world: World, options: Document, dbpath: str, shards: int = 1
-    ) -> None:
+    def __init__(self, world: World, options: Document, dbpath: str, shards: int = 1) -> None:
         self._last_connection_id = 1_000_000
         world = replace(world, log=world.log.bind(service="S"))
         # The router asks who may; what it hands over has passed.
@@ -90,14 +88,16 @@ class LocalCluster:
         self.config.given_config_host = CONFIG_IN_PROCESS
         for name, member in self.shards.items():
             await member.start()
-            command: Document = {
-                "_configsvrAddShard": 1, "host": host_of(name), "name": name,
-            }
+            command: Document = {"_configsvrAddShard": 1, "host": host_of(name), "name": name}
             await self.router.routing.config.command("admin", command)
-            await self._connect(host_of(name)).command("admin", {
-                "_shardsvrSetIdentity": 1, "shardName": name,
-                "configsvrConnectionString": CONFIG_IN_PROCESS,
-            })
+            await self._connect(host_of(name)).command(
+                "admin",
+                {
+                    "_shardsvrSetIdentity": 1,
+                    "shardName": name,
+                    "configsvrConnectionString": CONFIG_IN_PROCESS,
+                },
+            )
         await self.router.routing.refresh_shards()
         await self.router.start()
 

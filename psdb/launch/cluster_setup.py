@@ -44,8 +44,14 @@ class ClusterBootstrap:
     """
 
     def __init__(
-        self, network: Network, layout: Layout, seconds: float, start_routers: Callable[[], None],
-        *, poll_seconds: float = POLL_SECONDS, greeting: Greeting = AS_CLIENT,
+        self,
+        network: Network,
+        layout: Layout,
+        seconds: float,
+        start_routers: Callable[[], None],
+        *,
+        poll_seconds: float = POLL_SECONDS,
+        greeting: Greeting = AS_CLIENT,
         user: tuple[str, str] | None = None,
     ) -> None:
         self._greeting = greeting
@@ -67,23 +73,33 @@ class ClusterBootstrap:
         await first_user.ensure(self._ask_for_users, self._first_user)
         self._start_routers()
         for router in routers:
-            await self._until(f"{router.name} answers", lambda router=router: self._command(  # type: ignore[misc]
-                router, {"ping": 1}))
+            await self._until(
+                f"{router.name} answers",
+                lambda router=router: self._command(  # type: ignore[misc]
+                    router, {"ping": 1}
+                ),
+            )
         if routers:
             for name in shards:
-                await self._until(f"{name} is a shard", lambda name=name: self._add_shard(  # type: ignore[misc]
-                    routers[0], name))
+                await self._until(
+                    f"{name} is a shard",
+                    lambda name=name: self._add_shard(  # type: ignore[misc]
+                        routers[0], name
+                    ),
+                )
 
     async def _form_set(self, name: str, members: list[Process]) -> None:
         """Bring one set up to a primary."""
         replies = [
-            await self._until(f"{member.name} answers", lambda member=member: self._command(  # type: ignore[misc]
-                member, _HELLO))
+            await self._until(
+                f"{member.name} answers",
+                lambda member=member: self._command(  # type: ignore[misc]
+                    member, _HELLO
+                ),
+            )
             for member in members
         ]
-        old = [
-            member for member, reply in zip(members, replies, strict=True) if "setName" in reply
-        ]
+        old = [member for member, reply in zip(members, replies, strict=True) if "setName" in reply]
         if not old:
             await self._until(f"{name} is initiated", lambda: self._initiate(name, members))
             old = members[:1]
@@ -142,18 +158,20 @@ class ClusterBootstrap:
             return None
         known = await self._command(primary, {"count": "shards"}, "config")
         for name in shards if not known["n"] else ():
-            await self._command(primary, {
-                "addShard": self._layout.set_address(name), "name": name,
-                "configdb": self._layout.set_address("config"),
-            })
+            await self._command(
+                primary,
+                {
+                    "addShard": self._layout.set_address(name),
+                    "name": name,
+                    "configdb": self._layout.set_address("config"),
+                },
+            )
         return True
 
     async def _add_shard(self, router: Process, name: str) -> bool:
         shards = await self._command(router, {"listShards": 1})
         if name not in [row["_id"] for row in shards["shards"]]:
-            await self._command(
-                router, {"addShard": self._layout.set_address(name), "name": name}
-            )
+            await self._command(router, {"addShard": self._layout.set_address(name), "name": name})
         return True
 
     async def _ask_for_users(self, command: Document) -> Document:
@@ -164,7 +182,10 @@ class ClusterBootstrap:
 
     async def _command(self, process: Process, command: Document, db: str = "admin") -> Document:
         pool = ConnectionPool(
-            self._network, *split_address(process.address), self._greeting, size_max=1,
+            self._network,
+            *split_address(process.address),
+            self._greeting,
+            size_max=1,
             connect_seconds=_ASK_SECONDS,
         )
         try:

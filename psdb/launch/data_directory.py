@@ -29,14 +29,16 @@ def _has_processes(folder: Path) -> bool:
 
 
 _KINDS: Final = {
-    "server": _has_server, "one process": _has_one_process, "processes": _has_processes,
+    "server": _has_server,
+    "one process": _has_one_process,
+    "processes": _has_processes,
 }
 _SAID: Final = {
     "server": "the data of one server: start it with `psdb shardsvr --dbpath {path}` (or "
-              "`configsvr`), and with --replSet if it has one",
+    "`configsvr`), and with --replSet if it has one",
     "one process": "a cluster of one process: start it with `psdb up --dbpath {path}`",
     "processes": "a cluster of several processes: start it with the numbers that it was made with "
-                 "(`psdb up --replicas …`)",
+    "(`psdb up --replicas …`)",
 }
 
 

@@ -243,7 +243,13 @@ def _load(roles: list[str]) -> None:
     """Import what the servers of these roles need, and set it apart from the collector."""
     if EXECS:
         return
-    wanted = ["psdb.cli.config_file", "psdb.cli.options", "psdb.launch.serve", "setproctitle", "uvloop"]
+    wanted = [
+        "psdb.cli.config_file",
+        "psdb.cli.options",
+        "psdb.launch.serve",
+        "setproctitle",
+        "uvloop",
+    ]
     for role in roles:
         wanted += _MODULES.get(role, ())
     if all(name in sys.modules for name in wanted):

@@ -49,8 +49,8 @@ def _key(path: str, text: object) -> bytes:
         raise _refused(path, "a key has characters that base64 has not")
     if not KEY_CHARACTERS_MIN <= len(key) <= KEY_CHARACTERS_MAX:
         raise _refused(
-            path, f"a key has {len(key)} characters, not {KEY_CHARACTERS_MIN} to "
-            f"{KEY_CHARACTERS_MAX}",
+            path,
+            f"a key has {len(key)} characters, not {KEY_CHARACTERS_MIN} to {KEY_CHARACTERS_MAX}",
         )
     return key.encode()
 

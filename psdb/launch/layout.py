@@ -64,8 +64,10 @@ class Shape(Struct, frozen=True):
     def check(self) -> None:
         """Raise ValueError, with the flag, for numbers that make no cluster."""
         for flag, number in (
-            ("replicas", self.replicas), ("shards", self.shards),
-            ("configsvrs", self.config_servers), ("routers", self.routers),
+            ("replicas", self.replicas),
+            ("shards", self.shards),
+            ("configsvrs", self.config_servers),
+            ("routers", self.routers),
         ):
             if not 1 <= number <= MEMBERS_MAX:
                 raise ValueError(f"--{flag} must be between 1 and {MEMBERS_MAX}, got {number}")
@@ -93,9 +95,7 @@ class Layout(Struct, frozen=True):
     processes: tuple[Process, ...]
 
     @classmethod
-    def plan(
-        cls, dbpath: Path, shape: Shape, port: int, free_port: Callable[[], int]
-    ) -> Layout:
+    def plan(cls, dbpath: Path, shape: Shape, port: int, free_port: Callable[[], int]) -> Layout:
         """Lay out a cluster, as it was before where there was one.
 
         Args:
@@ -139,9 +139,7 @@ class Layout(Struct, frozen=True):
         self.dbpath.mkdir(parents=True, exist_ok=True)
         if not (self.dbpath / FILE).exists():
             write_key(self.key_file, secrets)
-        document = {
-            "format": FORMAT, "processes": [asdict(process) for process in self.processes],
-        }
+        document = {"format": FORMAT, "processes": [asdict(process) for process in self.processes]}
         file = self.dbpath / FILE
         fresh = file.with_suffix(".json.new")
         fresh.write_text(json.dumps(document, indent=1) + "\n", encoding="utf-8")

@@ -61,7 +61,9 @@ def serve(options: argparse.Namespace, document: Document) -> int:
         tls = None if options.tls is None else Tls(options.tls)
         world = real_world(log=log.logger, durable=durable, tls=tls)
         world = replace(
-            world, cluster_keys=keys, takes_keyless=options.transitionToAuth,
+            world,
+            cluster_keys=keys,
+            takes_keyless=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
         )
         if options.faults:
@@ -87,7 +89,10 @@ def _run(work: Coroutine[Any, Any, int]) -> int:
 
 
 async def _serve(
-    options: argparse.Namespace, document: Document, world: World, output: RealLog,
+    options: argparse.Namespace,
+    document: Document,
+    world: World,
+    output: RealLog,
     stdout: Output | None,
 ) -> int:
     limit = descriptors.raise_limit()
@@ -127,7 +132,9 @@ async def _serve(
         return EXIT_CANNOT_OPEN
     collector.set_apart()
     front.server = server = Server(
-        world, front.handler, quiet=front.parameters["quiet"],
+        world,
+        front.handler,
+        quiet=front.parameters["quiet"],
         connections_max=descriptors.client_limit(limit, options.maxConns),
         asks_users=front.asks_users,
     )
@@ -265,7 +272,8 @@ def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:
     """Write the lines that harnesses wait for."""
     if not options.auth:
         log.warning(
-            22120, "Access control is not enabled for the database. Read and write access to data "
+            22120,
+            "Access control is not enabled for the database. Read and write access to data "
             "and configuration is unrestricted",
         )
     if getattr(options, "durability", None) == "none":
@@ -279,4 +287,3 @@ def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:
     log.bind(component="NETWORK").info(
         23016, "Waiting for connections", port=port, ssl="off" if options.tls is None else "on"
     )
-

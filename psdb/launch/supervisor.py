@@ -93,9 +93,16 @@ def _shared_port(options: argparse.Namespace, layout: Layout) -> int | None:
 
 def command_line(options: argparse.Namespace, layout: Layout, process: Process) -> list[str]:
     """Return the arguments of `psdb` for one process."""
-    arguments = [process.role, "--port", str(process.port), "--supervised",
-                 "--logpath", str(layout.log(process)),
-                 "--networkMessageCompressors", options.networkMessageCompressors]
+    arguments = [
+        process.role,
+        "--port",
+        str(process.port),
+        "--supervised",
+        "--logpath",
+        str(layout.log(process)),
+        "--networkMessageCompressors",
+        options.networkMessageCompressors,
+    ]
     arguments += ["--bind_ip_all"] if options.bind_ip_all else ["--bind_ip", options.bind_ip]
     if options.keyFile is not None:
         arguments += ["--keyFile", options.keyFile]
@@ -171,8 +178,12 @@ class _Supervisor:
         tls = None if self._options.tls is None else Tls(self._options.tls)
         world = replace(real_world(tls=tls), cluster_keys=keys)
         return ClusterBootstrap(
-            world.network, self._layout, READY_SECONDS_MAX, lambda: self._start("router"),
-            greeting=as_server(world) if keys else AS_CLIENT, user=self._options.first_user,
+            world.network,
+            self._layout,
+            READY_SECONDS_MAX,
+            lambda: self._start("router"),
+            greeting=as_server(world) if keys else AS_CLIENT,
+            user=self._options.first_user,
         )
 
     def _start(self, *roles: str) -> None:
@@ -236,8 +247,10 @@ class _Supervisor:
                 self._stopping.set()
                 return
             pause = PAUSE_SECONDS if loop.time() - started > STEADY_SECONDS else pause
-            _say(f"{process.name} ended ({_reason(code)}); it is started again in {pause:g} s, "
-                 f"its log is {self._layout.log(process)}")
+            _say(
+                f"{process.name} ended ({_reason(code)}); it is started again in {pause:g} s, "
+                f"its log is {self._layout.log(process)}"
+            )
             await asyncio.sleep(pause)
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
 

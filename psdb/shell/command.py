@@ -25,7 +25,9 @@ def run(options: argparse.Namespace) -> int:
     """Do what is typed until the end; return the exit code."""
     typed = sys.stdin.isatty()
     with MongoClient(
-        list(options.addresses), serverSelectionTimeoutMS=_ASK_MS, appname="psdb shell",
+        list(options.addresses),
+        serverSelectionTimeoutMS=_ASK_MS,
+        appname="psdb shell",
         **arguments(),
     ) as client:
         session = Session(client, list(options.addresses))

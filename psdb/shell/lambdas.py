@@ -25,18 +25,25 @@ def _date(
 
 
 _COMPARE: Final[dict[type[ast.cmpop], str]] = {
-    ast.Eq: "$eq", ast.Gt: "$gt", ast.GtE: "$gte", ast.Is: "$eq", ast.IsNot: "$ne",
-    ast.Lt: "$lt", ast.LtE: "$lte", ast.NotEq: "$ne",
+    ast.Eq: "$eq",
+    ast.Gt: "$gt",
+    ast.GtE: "$gte",
+    ast.Is: "$eq",
+    ast.IsNot: "$ne",
+    ast.Lt: "$lt",
+    ast.LtE: "$lte",
+    ast.NotEq: "$ne",
 }
 _TURNED: Final = {"$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
 _ARITHMETIC: Final[dict[type[ast.operator], str]] = {
-    ast.Add: "$add", ast.Div: "$divide", ast.Mod: "$mod", ast.Mult: "$multiply",
+    ast.Add: "$add",
+    ast.Div: "$divide",
+    ast.Mod: "$mod",
+    ast.Mult: "$multiply",
     ast.Sub: "$subtract",
 }
 _PATTERNS: Final = {"endswith": "{}$", "startswith": "^{}"}
-_VALUES: Final[dict[str, Callable[..., Any]]] = {
-    "ObjectId": ObjectId, "datetime": _date,
-}
+_VALUES: Final[dict[str, Callable[..., Any]]] = {"ObjectId": ObjectId, "datetime": _date}
 _EMPTY: Final[list[Any]] = [None, False, 0, "", [], {}]
 
 

@@ -163,8 +163,17 @@ def help_(_session: Session, _text: str) -> Iterator[str]:
 
 
 WORDS: Final[dict[str, Word]] = {
-    "create": create, "use": use, "list": list_, "insert": insert, "read": read, "query": query,
-    "update": update, "delete_doc": delete_doc, "clear": clear, "workers": workers, "help": help_,
+    "create": create,
+    "use": use,
+    "list": list_,
+    "insert": insert,
+    "read": read,
+    "query": query,
+    "update": update,
+    "delete_doc": delete_doc,
+    "clear": clear,
+    "workers": workers,
+    "help": help_,
 }
 
 

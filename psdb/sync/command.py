@@ -36,9 +36,11 @@ def _status(job: Job, folder: Path, options: argparse.Namespace) -> int:
     with locked(folder) as free:
         pass
     if options.json:
-        shown = {key: value for key, value in asdict(job).items() if key in (
-            "behind_seconds", "left_out", "phase", "updated",
-        )}
+        shown = {
+            key: value
+            for key, value in asdict(job).items()
+            if key in ("behind_seconds", "left_out", "phase", "updated")
+        }
         shown["running"] = not free
         shown["collections"] = {
             ns: {"copied": one.copied, "done": one.done, "size": one.size, "total": one.total}
@@ -82,8 +84,13 @@ def _reverse(job: Job, folder: Path, _options: argparse.Namespace) -> int:
     if job.omit or job.mask:
         raise SyncError("fields were left out or masked: the way back would destroy the originals")
     back = Job(
-        job.target, job.source, include=job.include, exclude=job.exclude, phase=FOLLOWING,
-        token=job.way_back, collections={ns: Progress(done=True) for ns in job.collections},
+        job.target,
+        job.source,
+        include=job.include,
+        exclude=job.exclude,
+        phase=FOLLOWING,
+        token=job.way_back,
+        collections={ns: Progress(done=True) for ns in job.collections},
     )
     want(folder, RUN)
     with connect(back.target) as released:
@@ -92,8 +99,12 @@ def _reverse(job: Job, folder: Path, _options: argparse.Namespace) -> int:
 
 
 _ACTIONS: Final[dict[str, Any]] = {
-    "commit": _commit, "pause": _pause, "resume": _resume, "reverse": _reverse,
-    "status": _status, "verify": _verify,
+    "commit": _commit,
+    "pause": _pause,
+    "resume": _resume,
+    "reverse": _reverse,
+    "status": _status,
+    "verify": _verify,
 }
 
 
@@ -129,8 +140,13 @@ def _begun(options: argparse.Namespace, folder: Path) -> Job:
     folder.mkdir(parents=True, exist_ok=True)
     want(folder, RUN)
     return Job(
-        options.source, options.target, include=options.include, exclude=options.exclude,
-        omit=options.omit, mask=options.mask, once=options.writesStopped,
+        options.source,
+        options.target,
+        include=options.include,
+        exclude=options.exclude,
+        omit=options.omit,
+        mask=options.mask,
+        once=options.writesStopped,
         without_refused=options.withoutRefused,
     )
 

@@ -55,8 +55,9 @@ def compare(transfer: Transfer, ns: str, *, patient: bool) -> Comparison:
     ranges: list[Range] = []
     only: tuple[dict[bytes, bytes], dict[bytes, bytes]] = ({}, {})
     digest = hashlib.blake2b(digest_size=16)
-    both = zip_longest(_documents(transfer, transfer.source, ns),
-                       _documents(transfer, transfer.target, ns))
+    both = zip_longest(
+        _documents(transfer, transfer.source, ns), _documents(transfer, transfer.target, ns)
+    )
     for ours, theirs in both:
         if ours is not None:
             if not ranges or ranges[-1].count == RANGE:
@@ -72,9 +73,9 @@ def compare(transfer: Transfer, ns: str, *, patient: bool) -> Comparison:
                 else:
                     only[place][one[0]] = one[2]
     keys = [RawBSONDocument(encoded)[""] for encoded in only[0] | only[1]]
-    return Comparison(ns, ranges, [
-        key for key in keys if not _is_equal_soon(transfer, ns, key, patient=patient)
-    ])
+    return Comparison(
+        ns, ranges, [key for key in keys if not _is_equal_soon(transfer, ns, key, patient=patient)]
+    )
 
 
 def is_equal(transfer: Transfer, ns: str) -> bool:
@@ -89,9 +90,7 @@ def is_equal(transfer: Transfer, ns: str) -> bool:
     return ours == theirs
 
 
-def _documents(
-    transfer: Transfer, client: Client, ns: str
-) -> Iterator[tuple[bytes, Any, bytes]]:
+def _documents(transfer: Transfer, client: Client, ns: str) -> Iterator[tuple[bytes, Any, bytes]]:
     """Yield each document's key as bytes, its key, and its bytes as the target should have them."""
     found = transfer.raw(client, ns).find({})
     definition = definitions.read(client, *ns.split(".", 1))

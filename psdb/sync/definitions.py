@@ -20,7 +20,10 @@ Client: TypeAlias = MongoClient[Document]
 
 INTERNAL: Final = frozenset({"admin", "config", "local"})
 _CHANGEABLE: Final = (
-    "validator", "validationLevel", "validationAction", "changeStreamPreAndPostImages",
+    "validator",
+    "validationLevel",
+    "validationAction",
+    "changeStreamPreAndPostImages",
 )
 _NAMESPACE_NOT_FOUND: Final = 26
 
@@ -115,7 +118,8 @@ def bring(client: Client, wanted: Definition, *, shards: bool) -> None:
 def _bring_options(client: Client, wanted: Definition, there: Definition) -> None:
     changed = {
         name: wanted.options.get(name, {} if name == "validator" else None)
-        for name in _CHANGEABLE if wanted.options.get(name) != there.options.get(name)
+        for name in _CHANGEABLE
+        if wanted.options.get(name) != there.options.get(name)
     }
     changed = {name: value for name, value in changed.items() if value is not None}
     if changed:
@@ -147,9 +151,14 @@ def _serves_sharding(wanted: Definition, index: Document) -> bool:
 
 def _same(wanted: Document | None, there: Document) -> bool:
     """Tell whether an index is the wanted one; what a server adds of its own does not count."""
-    return wanted is not None and list(wanted["key"].items()) == list(there["key"].items()) and all(
-        there.get(name) == value
-        for name, value in wanted.items() if name in ("unique", "sparse", "expireAfterSeconds")
+    return (
+        wanted is not None
+        and list(wanted["key"].items()) == list(there["key"].items())
+        and all(
+            there.get(name) == value
+            for name, value in wanted.items()
+            if name in ("unique", "sparse", "expireAfterSeconds")
+        )
     )
 
 

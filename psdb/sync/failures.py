@@ -6,12 +6,31 @@ from typing import Final
 
 from pymongo.errors import BulkWriteError, ConnectionFailure, OperationFailure, PyMongoError
 
-_TRANSIENT: Final = frozenset({
-    6, 7, 89, 133, 9001,  # a server cannot be reached
-    64, 91, 134, 189, 262, 10107, 11600, 11602, 13435, 13436,  # the primary changes
-    43, 175, 237,  # a cursor is lost
-    63, 150, 13388,  # a route is stale
-})
+_TRANSIENT: Final = frozenset(
+    {
+        6,
+        7,
+        89,
+        133,
+        9001,  # a server cannot be reached
+        64,
+        91,
+        134,
+        189,
+        262,
+        10107,
+        11600,
+        11602,
+        13435,
+        13436,  # the primary changes
+        43,
+        175,
+        237,  # a cursor is lost
+        63,
+        150,
+        13388,  # a route is stale
+    }
+)
 
 
 def is_transient(error: PyMongoError) -> bool:

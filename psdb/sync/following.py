@@ -22,10 +22,16 @@ _TOKEN: Final = re.compile("82([0-9A-F]{8})([0-9A-F]{8})")
 """MongoDB's tokens, and PSDB's, begin with their cluster time."""
 _HISTORY_LOST: Final = frozenset({280, 286})
 _DOCUMENTS: Final = frozenset({"delete", "insert", "replace", "update"})
-_DEFINITIONS: Final = frozenset({
-    "create", "createIndexes", "dropIndexes", "modify", "refineCollectionShardKey",
-    "shardCollection",
-})
+_DEFINITIONS: Final = frozenset(
+    {
+        "create",
+        "createIndexes",
+        "dropIndexes",
+        "modify",
+        "refineCollectionShardKey",
+        "shardCollection",
+    }
+)
 _EVENTS: Final[list[dict[str, Any]]] = [
     {"$match": {"ns.db": {"$nin": sorted(definitions.INTERNAL)}}},
     {"$project": {"operationType": 1, "ns": 1, "to": 1, "documentKey": 1, "clusterTime": 1}},

@@ -28,7 +28,9 @@ _SAMPLES: Final[dict[str, Any]] = {
     "NaN": math.nan,
 }
 _BY_TYPE: Final = {
-    Code: "JavaScript", Decimal128: "a decimal", MaxKey: "MinKey or MaxKey",
+    Code: "JavaScript",
+    Decimal128: "a decimal",
+    MaxKey: "MinKey or MaxKey",
     MinKey: "MinKey or MaxKey",
 }
 

@@ -208,10 +208,15 @@ class Runner:
         self.job.way_back = self._patiently(self._way_back)
         self.job.phase = COMMITTED
         self._save()
-        say("the target has everything" + (
-            f"; writes were held back for {time.monotonic() - began:.1f} s, and the source takes "
-            "none until `psdb sync reverse`" if hold else ""
-        ))
+        say(
+            "the target has everything"
+            + (
+                f"; writes were held back for {time.monotonic() - began:.1f} s, and the source takes "
+                "none until `psdb sync reverse`"
+                if hold
+                else ""
+            )
+        )
 
     def _drain(self) -> None:
         """Apply all that was written. Silence does not prove that: a shard may be away."""

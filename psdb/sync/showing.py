@@ -30,17 +30,22 @@ def status(job: Job, *, running: bool, asked: str) -> str:
     """Return everything that a user may want to know."""
     left = sum(max(0, one.total - one.copied) for one in job.collections.values() if not one.done)
     lines = [one_line(job), f"process: {asked if running else 'none'}"]
-    if job.phase == COPYING and job.began and (done := sum(
-        one.copied for one in job.collections.values()
-    )):
+    if (
+        job.phase == COPYING
+        and job.began
+        and (done := sum(one.copied for one in job.collections.values()))
+    ):
         seconds = left * (job.updated - job.began) / done
         lines.append(f"left: {left:,} documents, about {seconds:,.0f} s")
     if running and job.updated < time.time() - 10:
         lines.append(f"no progress for {time.time() - job.updated:.0f} s")
-    rows = [("namespace", "copied", "of", "MB"), *(
-        (ns, f"{one.copied:,}", f"{max(one.total, one.copied):,}", f"{one.size / 1e6:,.1f}")
-        for ns, one in sorted(job.collections.items())
-    )]
+    rows = [
+        ("namespace", "copied", "of", "MB"),
+        *(
+            (ns, f"{one.copied:,}", f"{max(one.total, one.copied):,}", f"{one.size / 1e6:,.1f}")
+            for ns, one in sorted(job.collections.items())
+        ),
+    ]
     lines += ["", table(rows)]
     if job.left_out:
         lines += ["", table([("left out", "reason"), *job.left_out.items()])]

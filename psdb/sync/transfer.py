@@ -38,10 +38,18 @@ _RAW: Final[CodecOptions[RawBSONDocument]] = CodecOptions(
 )
 _DUPLICATE_KEY: Final = 11000
 _ORDER: Final[tuple[tuple[str, tuple[type, ...]], ...]] = (
-    ("minKey", (MinKey,)), ("null", (type(None),)), ("number", (int, float, Decimal128, Int64)),
-    ("string", (str,)), ("object", (dict, DBRef, RawBSONDocument)), ("binData", (Binary, bytes)),
-    ("objectId", (ObjectId,)), ("bool", (bool,)), ("date", ()), ("timestamp", (Timestamp,)),
-    ("javascript", (Code,)), ("maxKey", (MaxKey,)),
+    ("minKey", (MinKey,)),
+    ("null", (type(None),)),
+    ("number", (int, float, Decimal128, Int64)),
+    ("string", (str,)),
+    ("object", (dict, DBRef, RawBSONDocument)),
+    ("binData", (Binary, bytes)),
+    ("objectId", (ObjectId,)),
+    ("bool", (bool,)),
+    ("date", ()),
+    ("timestamp", (Timestamp,)),
+    ("javascript", (Code,)),
+    ("maxKey", (MaxKey,)),
 )
 """Types of `_id` in their order, with those of Python."""
 
@@ -101,8 +109,10 @@ class Transfer:
     def _rest(self, ns: str, progress: Progress) -> Iterator[RawBSONDocument]:
         collection = self.raw(self.source, ns)
         definition = definitions.read(self.source, *ns.split(".", 1))
-        ordered = definition is not None and definition.kind == "collection" and not (
-            definition.options.get("capped")
+        ordered = (
+            definition is not None
+            and definition.kind == "collection"
+            and not (definition.options.get("capped"))
         )
         if not ordered:  # it has to keep its own order, and can only be copied as a whole
             with self._locks[ns]:
@@ -128,7 +138,7 @@ class Transfer:
         """Bring the present state of documents."""
         for first in range(0, len(keys), BATCH):
             with self._locks[ns]:
-                self._bring_batch(ns, list(keys[first:first + BATCH]))
+                self._bring_batch(ns, list(keys[first : first + BATCH]))
 
     def bring_waiting(self) -> None:
         """Try again to bring the documents whose unique values were taken."""
@@ -217,7 +227,7 @@ def following(key: Any) -> dict[str, Any]:
         (place for place, (_, types) in enumerate(_ORDER) if type(key) in types),
         next(place for place, (name, _) in enumerate(_ORDER) if name == "date"),
     )
-    later = [name for name, _ in _ORDER[place + 1:]]
+    later = [name for name, _ in _ORDER[place + 1 :]]
     same = {"_id": {"$gt": key}}
     return {"$or": [same, {"_id": {"$type": later}}]} if later else same
 

@@ -17,10 +17,16 @@ import tempfile
 import threading
 from typing import Any, Final
 
-_KEPT: Final = frozenset({
-    "PYTHONDONTWRITEBYTECODE", "PYTHONHOME", "PYTHONNOUSERSITE", "PYTHONPATH",
-    "PYTHONPYCACHEPREFIX", "PYTHONUSERBASE",
-})
+_KEPT: Final = frozenset(
+    {
+        "PYTHONDONTWRITEBYTECODE",
+        "PYTHONHOME",
+        "PYTHONNOUSERSITE",
+        "PYTHONPATH",
+        "PYTHONPYCACHEPREFIX",
+        "PYTHONUSERBASE",
+    }
+)
 """What the servers' Python is told of this one; the rest (-O, -W error) is the tests'."""
 _ANSWER_BYTES: Final = 65536
 
@@ -36,7 +42,8 @@ class GoneError(DeploymentError):
 def _environment() -> dict[str, str]:
     """Return this process's environment without what concerns the tests only."""
     return {
-        name: value for name, value in os.environ.items()
+        name: value
+        for name, value in os.environ.items()
         if not name.startswith(("COV_CORE_", "COVERAGE_PROCESS_"))
         and (name in _KEPT or not name.startswith("PYTHON"))
     }
@@ -56,8 +63,11 @@ class _TestServer:
         # A pipe that nobody reads would fill up.
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 -- `close` closes it
         self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", "psdb.testserver"], stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=self._errors, env=_environment(),
+            [sys.executable, "-P", "-m", "psdb.testserver"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._errors,
+            env=_environment(),
             start_new_session=True,
         )
         atexit.register(self.close)

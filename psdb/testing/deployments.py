@@ -29,12 +29,20 @@ class Deployment:
     """
 
     def __init__(
-        self, kind: str, port: int, durability: Durability,
-        parameters: Mapping[str, object] | None, **numbers: int,
+        self,
+        kind: str,
+        port: int,
+        durability: Durability,
+        parameters: Mapping[str, object] | None,
+        **numbers: int,
     ) -> None:
         words = {name: _word(value) for name, value in (parameters or {}).items()}
         self._spec = {
-            "kind": kind, "port": port, "durability": durability, "parameters": words, **numbers,
+            "kind": kind,
+            "port": port,
+            "durability": durability,
+            "parameters": words,
+            **numbers,
         }
         self._shared: tuple[str, str] | None = None
         self._where = ""
@@ -75,7 +83,9 @@ class Deployment:
         return self.start()
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
         self.stop()
@@ -84,7 +94,9 @@ class Deployment:
         return await asyncio.to_thread(self.start)
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
         for client in self._async_clients:
@@ -191,9 +203,14 @@ class Deployment:
         return self._fault("slow_disk", member=_address(member), ms=ms)
 
     def fail_command(
-        self, *commands: str, code: int | None = None, times: int | None = None,
-        close_connection: bool = False, block_ms: int = 0,
-        error_labels: Sequence[str] | None = None, member: Member | None = None,
+        self,
+        *commands: str,
+        code: int | None = None,
+        times: int | None = None,
+        close_connection: bool = False,
+        block_ms: int = 0,
+        error_labels: Sequence[str] | None = None,
+        member: Member | None = None,
     ) -> Fault:
         """Let commands fail before they do anything.
 
@@ -233,7 +250,10 @@ class Standalone(Deployment):
     """
 
     def __init__(
-        self, *, port: int = 0, durability: Durability = "disk",
+        self,
+        *,
+        port: int = 0,
+        durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
     ) -> None:
         super().__init__("standalone", port, durability, parameters)
@@ -278,7 +298,11 @@ class ReplicaSet(_WithSets):
     """
 
     def __init__(
-        self, members: int = 3, *, port: int = 0, durability: Durability = "disk",
+        self,
+        members: int = 3,
+        *,
+        port: int = 0,
+        durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
     ) -> None:
         super().__init__("replica_set", port, durability, parameters, members=members)
@@ -322,13 +346,25 @@ class ShardedCluster(_WithSets):
     """
 
     def __init__(
-        self, shards: int = 2, replicas: int = 1, routers: int = 1, config_servers: int = 1, *,
-        port: int = 0, durability: Durability = "disk",
+        self,
+        shards: int = 2,
+        replicas: int = 1,
+        routers: int = 1,
+        config_servers: int = 1,
+        *,
+        port: int = 0,
+        durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
     ) -> None:
         super().__init__(
-            "sharded_cluster", port, durability, parameters, shards=shards, members=replicas,
-            routers=routers, config_servers=config_servers,
+            "sharded_cluster",
+            port,
+            durability,
+            parameters,
+            shards=shards,
+            members=replicas,
+            routers=routers,
+            config_servers=config_servers,
         )
 
     @property
@@ -340,7 +376,8 @@ class ShardedCluster(_WithSets):
     def shards(self) -> dict[str, list[str]]:
         """The addresses of each shard's members, by its name."""
         return {
-            name: list(members) for name, members in self._running["sets"].items()
+            name: list(members)
+            for name, members in self._running["sets"].items()
             if name != "config"
         }
 

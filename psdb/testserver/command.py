@@ -42,7 +42,8 @@ def run(options: argparse.Namespace, main: Main) -> int:
 def spec_of(options: argparse.Namespace) -> dict[str, Any]:
     """Return the deployment that the flags describe, as `Spec` takes it."""
     found: dict[str, Any] = {
-        "port": options.port, "durability": options.durability,
+        "port": options.port,
+        "durability": options.durability,
         "parameters": options.parameters or {},
     }
     if options.standalone:
@@ -50,8 +51,11 @@ def spec_of(options: argparse.Namespace) -> dict[str, Any]:
     if not options.shards:
         return found | {"kind": "replica_set", "members": options.members}
     return found | {
-        "kind": "sharded_cluster", "shards": options.shards, "members": options.replicas,
-        "routers": options.routers, "config_servers": options.configsvrs,
+        "kind": "sharded_cluster",
+        "shards": options.shards,
+        "members": options.replicas,
+        "routers": options.routers,
+        "config_servers": options.configsvrs,
     }
 
 

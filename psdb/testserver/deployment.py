@@ -65,8 +65,14 @@ class Spec(Struct, frozen=True):
 
     def flags(self) -> list[str]:
         """Return the flags of `psdb up` that each process gets."""
-        flags = ["--quiet", "--faults", "--durability", self.durability,
-                 "--setParameter", "enableTestCommands=1"]
+        flags = [
+            "--quiet",
+            "--faults",
+            "--durability",
+            self.durability,
+            "--setParameter",
+            "enableTestCommands=1",
+        ]
         for name, value in self.parameters.items():
             flags += ["--setParameter", f"{name}={value}"]
         return flags
@@ -75,8 +81,10 @@ class Spec(Struct, frozen=True):
         """Lay out the processes, each at a port of its own; ValueError where there are none."""
         for name in ("members", "shards", "config_servers", "routers"):
             if not 1 <= getattr(self, name) <= MEMBERS_MAX:
-                raise ValueError(f"{name.replace('_', ' ')} must be 1 to {MEMBERS_MAX}, not "
-                                 f"{getattr(self, name)}")
+                raise ValueError(
+                    f"{name.replace('_', ' ')} must be 1 to {MEMBERS_MAX}, not "
+                    f"{getattr(self, name)}"
+                )
         wanted = iter([self.port])  # those that clients use come first
 
         def free_port() -> int:
@@ -87,8 +95,12 @@ class Spec(Struct, frozen=True):
         if self.kind == "replica_set":
             shape = Shape(replica_set=REPLICA_SET, replicas=self.members)
         else:
-            shape = Shape(replicas=self.members, shards=self.shards, routers=self.routers,
-                          config_servers=self.config_servers)
+            shape = Shape(
+                replicas=self.members,
+                shards=self.shards,
+                routers=self.routers,
+                config_servers=self.config_servers,
+            )
         return Layout.plan(folder, shape, 0, free_port)
 
 
@@ -125,9 +137,12 @@ class Deployment:
         await self._spawn(one for one in self.layout.processes if one.role != "router")
         routers: list[asyncio.Task[None]] = []
         formation = ClusterBootstrap(
-            self._network, self.layout, START_SECONDS_MAX,
-            lambda: routers.append(asyncio.ensure_future(
-                self._spawn(self.layout.of_role("router")))),
+            self._network,
+            self.layout,
+            START_SECONDS_MAX,
+            lambda: routers.append(
+                asyncio.ensure_future(self._spawn(self.layout.of_role("router")))
+            ),
             poll_seconds=POLL_SECONDS,
         )
         forming = asyncio.ensure_future(formation.form())
@@ -236,7 +251,7 @@ class Deployment:
         pool = self._pools.get(address)
         if pool is None:
             pool = self._pools[address] = ConnectionPool(
-                self._network, *split_address(address), as_client({"hello": 1}),
+                self._network, *split_address(address), as_client({"hello": 1})
             )
         return await pool.command(db, command, timeout_seconds=seconds)
 
@@ -303,10 +318,12 @@ class Deployment:
         front = await self.front()
         listed = await self.command(front, {"listDatabases": 1, "nameOnly": True})
         names = {one["name"] for one in listed["databases"]} - _OWN_DATABASES
-        await asyncio.gather(*(
-            self.command(front, {"dropDatabase": 1}, name, START_SECONDS_MAX)
-            for name in sorted(names)
-        ))
+        await asyncio.gather(
+            *(
+                self.command(front, {"dropDatabase": 1}, name, START_SECONDS_MAX)
+                for name in sorted(names)
+            )
+        )
 
 
 async def _cancel_at_end(child: Child, work: asyncio.Future[None]) -> None:

@@ -118,7 +118,8 @@ class Disturbances:
         """Wait for the primary of the set that is meant; return its address."""
         name = self.set_name(arguments)
         return await self.deployment.until(
-            f"{name} has a primary", lambda: self.deployment.primary(name),
+            f"{name} has a primary",
+            lambda: self.deployment.primary(name),
             arguments.get("seconds") or 30.0,
         )
 
@@ -132,23 +133,35 @@ class Disturbances:
 
     async def tell(self) -> None:
         """Tell all processes that can hear it what is wrong with network and disk."""
-        await asyncio.gather(*(
-            self.tell_one(address) for address in self.deployment.processes
-            if self.deployment.runs(address) and address not in self.paused
-        ))
+        await asyncio.gather(
+            *(
+                self.tell_one(address)
+                for address in self.deployment.processes
+                if self.deployment.runs(address) and address not in self.paused
+            )
+        )
 
     async def tell_one(self, address: str) -> None:
         """Tell one process."""
         others = {
             other
-            for groups in self.cuts.values() for own in groups if address in own
-            for group in groups if group is not own for other in group
+            for groups in self.cuts.values()
+            for own in groups
+            if address in own
+            for group in groups
+            if group is not own
+            for other in group
         }
-        await self.deployment.command(address, {
-            "_psdbFaults": 1, "cutOff": sorted(others),
-            "delayMS": max(self.delays.values(), default=0), "diskFull": address in self.full,
-            "syncMS": self.slow.get(address, 0),
-        })
+        await self.deployment.command(
+            address,
+            {
+                "_psdbFaults": 1,
+                "cutOff": sorted(others),
+                "delayMS": max(self.delays.values(), default=0),
+                "diskFull": address in self.full,
+                "syncMS": self.slow.get(address, 0),
+            },
+        )
 
 
 # -- processes -------------------------------------------------------------------------------------
@@ -201,9 +214,11 @@ async def step_down(now: Disturbances, arguments: Document) -> Fault:
     """Have the primary step down; undone, it may be elected again."""
     address = await now.primary(arguments)
     seconds = arguments["down_seconds"]
-    await now.deployment.command(address, {
-        "replSetStepDown": seconds, "secondaryCatchUpPeriodSecs": min(10, seconds),
-    }, seconds=20.0)
+    await now.deployment.command(
+        address,
+        {"replSetStepDown": seconds, "secondaryCatchUpPeriodSecs": min(10, seconds)},
+        seconds=20.0,
+    )
 
     async def thaw() -> None:
         if now.deployment.runs(address) and address not in now.paused:
@@ -299,9 +314,9 @@ async def fail_command(now: Disturbances, arguments: Document) -> Fault:
     times = arguments.get("times")
     mode: Any = "alwaysOn" if times is None else {"times": times}
     for address in addresses:
-        await now.deployment.command(address, {
-            "configureFailPoint": "failCommand", "mode": mode, "data": arguments["data"],
-        })
+        await now.deployment.command(
+            address, {"configureFailPoint": "failCommand", "mode": mode, "data": arguments["data"]}
+        )
 
     async def off() -> None:
         for address in addresses:
@@ -325,9 +340,7 @@ async def move_chunk(now: Disturbances, arguments: Document) -> Fault:
     await now.deployment.command(front, command, seconds=MOVE_SECONDS_MAX)
 
     async def back() -> None:
-        await now.deployment.command(
-            front, {**command, "to": source}, seconds=MOVE_SECONDS_MAX
-        )
+        await now.deployment.command(front, {**command, "to": source}, seconds=MOVE_SECONDS_MAX)
 
     return Fault(now.deployment.sets()[to], back)
 
@@ -337,7 +350,8 @@ async def _shard_of(deployment: Deployment, ns: str, find: Document) -> str:
     database, _, collection = ns.partition(".")
     explained = await deployment.command(
         await deployment.front(),
-        {"explain": {"find": collection, "filter": find}, "verbosity": "queryPlanner"}, database,
+        {"explain": {"find": collection, "filter": find}, "verbosity": "queryPlanner"},
+        database,
     )
     shards = explained["queryPlanner"]["winningPlan"]["shards"]
     if len(shards) != 1:

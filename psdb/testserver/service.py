@@ -52,7 +52,8 @@ class Service:
             loop.add_signal_handler(number, self.ended.set)
         await self._fork_server.connect()
         self._background = [
-            loop.create_task(self._until_forker_ends()), loop.create_task(self._until_orphaned())
+            loop.create_task(self._until_forker_ends()),
+            loop.create_task(self._until_orphaned()),
         ]
 
     def close(self) -> None:
@@ -130,7 +131,9 @@ class Service:
             raise
         self._deployments[number] = Disturbances(deployment)
         return {
-            "number": number, "uri": deployment.uri, "sets": deployment.sets(),
+            "number": number,
+            "uri": deployment.uri,
+            "sets": deployment.sets(),
             "folder": str(deployment.layout.dbpath),
             "members": list(deployment.processes),
             "routers": [router.address for router in deployment.layout.of_role("router")],

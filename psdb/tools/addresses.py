@@ -11,9 +11,15 @@ from psdb_base.errors import MongoError
 
 _SCHEME: Final = "mongodb://"
 _OPTIONS: Final = {
-    name.lower(): name for name in (
-        "authMechanism", "tls", "tlsAllowInvalidCertificates", "tlsAllowInvalidHostnames",
-        "tlsCAFile", "tlsCertificateKeyFile", "tlsCertificateKeyFilePassword",
+    name.lower(): name
+    for name in (
+        "authMechanism",
+        "tls",
+        "tlsAllowInvalidCertificates",
+        "tlsAllowInvalidHostnames",
+        "tlsCAFile",
+        "tlsCertificateKeyFile",
+        "tlsCertificateKeyFilePassword",
     )
 } | {"ssl": "tls"}
 """Options of a connection string that count, in lower case, and as a client takes them."""
@@ -53,7 +59,8 @@ def _login(user: str, rest: str) -> dict[str, str | bool]:
     given = dict(parse_qsl(options))
     found: dict[str, str | bool] = {
         _OPTIONS[name.lower()]: {"true": True, "false": False}.get(value, value)
-        for name, value in given.items() if name.lower() in _OPTIONS
+        for name, value in given.items()
+        if name.lower() in _OPTIONS
     }
     if not user:
         return found

@@ -54,7 +54,9 @@ def backup(folder: str, uri: str, dbpath: str | None) -> int:
         members = _from_files(target, Path(dbpath)) if dbpath else _from_server(target, uri)
         asyncio.run(_verify_all(target, members))
         index = {
-            "psdb": "backup", "format": FORMAT, "cluster": members != [SINGLE],
+            "psdb": "backup",
+            "format": FORMAT,
+            "cluster": members != [SINGLE],
             "members": members,
         }
         _write(target / INDEX, orjson.dumps(index) + b"\n")
@@ -103,16 +105,12 @@ def _from_server(target: Path, uri: str) -> list[str]:
                 names.append(row["_id"])
         admin.command("fsync", lock=True)
         try:
-            begun = {
-                name: admin.command("_psdbBackupBegin", member=name) for name in names
-            }
+            begun = {name: admin.command("_psdbBackupBegin", member=name) for name in names}
         finally:
             admin.command("fsyncUnlock")
         with Progress("psdb backup", _bytes_of(begun)) as progress:
             for name in names:
-                _copy_member(
-                    admin.command, target / name, {"member": name}, begun[name], progress
-                )
+                _copy_member(admin.command, target / name, {"member": name}, begun[name], progress)
         return names
 
 
@@ -121,7 +119,10 @@ def _bytes_of(begun: dict[str, Any]) -> int:
 
 
 def _copy_member(
-    command: Callable[..., Any], target: Path, of: dict[str, Any], begun: dict[str, Any],
+    command: Callable[..., Any],
+    target: Path,
+    of: dict[str, Any],
+    begun: dict[str, Any],
     progress: Progress,
 ) -> None:
     """Copy a member's manifest and files, then let them go."""
@@ -166,9 +167,7 @@ def _members_below(dbpath: Path) -> dict[str, Path]:
         return {SINGLE: dbpath}
     if not dbpath.is_dir():
         return {}
-    return {
-        path.name: path for path in sorted(dbpath.iterdir()) if (path / "journal").is_dir()
-    }
+    return {path.name: path for path in sorted(dbpath.iterdir()) if (path / "journal").is_dir()}
 
 
 async def _copy_stopped(dbpath: Path, target: Path) -> None:
@@ -290,15 +289,16 @@ async def _restore_member(source: Path, target: Path) -> int:
             path.chmod(0o600)
     before = position_of(manifest)
     segment = Segment(
-        segment_name(before.index + 1), before, None, world.clock.now_ms(),
+        segment_name(before.index + 1),
+        before,
+        None,
+        world.clock.now_ms(),
         format=entries_of(manifest),
     )
     _write(target / "journal" / segment.name, header_line(segment))
     fields = {name: value for name, value in manifest.items() if name != "c"}
     _write(target / NAME, seal(orjson.dumps({**fields, "membership": None})[1:]))
-    engine = await Engine.open(
-        world, _absolute(target), options=StoreOptions(background=False)
-    )
+    engine = await Engine.open(world, _absolute(target), options=StoreOptions(background=False))
     documents = sum(c.count for c in engine.catalog.all())
     await engine.close()
     return documents

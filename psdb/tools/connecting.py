@@ -35,7 +35,9 @@ def direct_client(address: str, select_ms: int, **more: Any) -> MongoClient[Docu
     from pymongo import MongoClient
 
     return MongoClient(
-        f"mongodb://{address}/", directConnection=True, serverSelectionTimeoutMS=select_ms,
+        f"mongodb://{address}/",
+        directConnection=True,
+        serverSelectionTimeoutMS=select_ms,
         **more | arguments(),
     )
 

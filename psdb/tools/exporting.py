@@ -67,9 +67,7 @@ def export(options: argparse.Namespace) -> int:
         with contextlib.ExitStack() as stack:
             out = sys.stdout
             if options.out:
-                out = stack.enter_context(
-                    Path(options.out).open("w", encoding="utf-8", newline="")
-                )
+                out = stack.enter_context(Path(options.out).open("w", encoding="utf-8", newline=""))
             client = stack.enter_context(
                 MongoClient[dict[str, Any]](
                     options.uri, serverSelectionTimeoutMS=10_000, **arguments()
@@ -82,9 +80,7 @@ def export(options: argparse.Namespace) -> int:
                 Progress("psdb export", total, "documents", quiet=options.quiet or not options.out)
             )
             rows = progress.over(_documents(collection, options))
-            count = _csv(rows, options, out) if options.type == "csv" else _json(
-                rows, options, out
-            )
+            count = _csv(rows, options, out) if options.type == "csv" else _json(rows, options, out)
             out.flush()
     except (OSError, PyMongoError, ToolError) as error:
         sys.stderr.write(f"psdb export: {error}\n")
@@ -112,9 +108,9 @@ def _documents(
 
 def _json(rows: Iterator[dict[str, Any]], options: argparse.Namespace, out: TextIO) -> int:
     form, count = FORMATS[options.jsonFormat], 0
-    indent = {"indent": 1, "separators": (",", ": ")} if options.pretty else {
-        "separators": (",", ":")
-    }
+    indent = (
+        {"indent": 1, "separators": (",", ": ")} if options.pretty else {"separators": (",", ":")}
+    )
     if options.jsonArray:
         out.write("[")
     for row in rows:

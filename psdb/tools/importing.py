@@ -98,8 +98,10 @@ class Tally:
 
 
 def _write_all(
-    collection: Collection[dict[str, Any]], documents: Iterator[dict[str, Any]],
-    options: argparse.Namespace, tally: Tally,
+    collection: Collection[dict[str, Any]],
+    documents: Iterator[dict[str, Any]],
+    options: argparse.Namespace,
+    tally: Tally,
 ) -> Iterator[None]:
     """Write documents in batches; yield after each."""
     ordered = options.stopOnError or options.maintainInsertionOrder
@@ -127,8 +129,9 @@ def _operation(document: dict[str, Any], options: argparse.Namespace) -> Any:
         return DeleteOne(query)
     if options.mode == "merge":
         changes = {name: value for name, value in document.items() if name not in query}
-        return UpdateOne(query, {"$set": changes} if changes else {"$setOnInsert": query},
-                         upsert=True)
+        return UpdateOne(
+            query, {"$set": changes} if changes else {"$setOnInsert": query}, upsert=True
+        )
     if "_id" not in query:
         document = {name: value for name, value in document.items() if name != "_id"}
     return ReplaceOne(query, document, upsert=True)

@@ -100,7 +100,8 @@ def _initiate_set(address: SetAddress, deadline: float, *, config: bool) -> None
             _until(str(address), deadline, lambda: _replset_initiate(client, address, config))
             _say(f"{address} initiated")
         primary = _until(
-            f"a primary of {address}", deadline,
+            f"a primary of {address}",
+            deadline,
             lambda: client.admin.command("hello").get("primary"),
         )
     _say(f"{address.name}: primary is {primary}")
@@ -133,7 +134,8 @@ def _add_shards(router: str, shards: list[SetAddress], deadline: float) -> None:
     with _client(router) as client:
         for shard in shards:
             name = _until(
-                f"shard {shard.name} through {router}", deadline,
+                f"shard {shard.name} through {router}",
+                deadline,
                 lambda shard=shard: _add_shard(client, shard),  # type: ignore[misc]
             )
             _say(f"{name} is a shard")

@@ -34,8 +34,12 @@ _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z
 _ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _ESCAPED: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "0": "\0", "v": "\v"}
 _WORDS: Final = {
-    "true": True, "false": False, "null": None, "undefined": None,
-    "Infinity": float("inf"), "NaN": float("nan"),
+    "true": True,
+    "false": False,
+    "null": None,
+    "undefined": None,
+    "Infinity": float("inf"),
+    "NaN": float("nan"),
 }
 _EXTENDED: Final = json_util.JSONOptions(
     tz_aware=True, document_class=dict, uuid_representation=UuidRepresentation.UNSPECIFIED

@@ -149,12 +149,11 @@ def _single(address: str) -> str:
 def _chunks(catalog: Database[Document]) -> Document:
     """Count the chunks of each sharded collection on each shard."""
     names = {
-        row["uuid"]: row["_id"]
-        for row in catalog["collections"].find({"uuid": {"$exists": True}})
+        row["uuid"]: row["_id"] for row in catalog["collections"].find({"uuid": {"$exists": True}})
     }
-    rows = catalog["chunks"].aggregate([
-        {"$group": {"_id": {"uuid": "$uuid", "shard": "$shard"}, "n": {"$sum": 1}}},
-    ])
+    rows = catalog["chunks"].aggregate(
+        [{"$group": {"_id": {"uuid": "$uuid", "shard": "$shard"}, "n": {"$sum": 1}}}]
+    )
     counts: Document = {name: {} for name in sorted(names.values())}
     for row in rows:
         name = names.get(row["_id"]["uuid"])
@@ -184,8 +183,12 @@ def replica_set(name: str, role: str, addresses: list[str]) -> Document:
 def _described(name: str, role: str, reply: Document) -> Document:
     """Turn a `replSetGetStatus` into rows."""
     newest = max(
-        (row["optimeDate"] for row in reply["members"]
-         if row["stateStr"] == "PRIMARY" and "optimeDate" in row), default=None,
+        (
+            row["optimeDate"]
+            for row in reply["members"]
+            if row["stateStr"] == "PRIMARY" and "optimeDate" in row
+        ),
+        default=None,
     )
     members = []
     for row in reply["members"]:

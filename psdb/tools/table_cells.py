@@ -81,11 +81,19 @@ class Cells:
         if is_text and (value.lower() in _SUMS or value.startswith("```")):
             self._tell(line, name, "row", f"{name}: the row with {value!r} is taken for data")
         elif is_text and _LIKE_A_NUMBER.fullmatch(value):
-            self._tell(line, name, "text", f"{name}: {value!r} stays text (see --decimal and "
-                       "--columnsHaveTypes)")
+            self._tell(
+                line,
+                name,
+                "text",
+                f"{name}: {value!r} stays text (see --decimal and --columnsHaveTypes)",
+            )
         elif is_text != (type(first) is str):
-            self._tell(line, name, "text", f"{name} has text and numbers: {value!r} here, "
-                       f"{first!r} in line {first_line}")
+            self._tell(
+                line,
+                name,
+                "text",
+                f"{name} has text and numbers: {value!r} here, {first!r} in line {first_line}",
+            )
         if line == first_line and name.startswith(_NO_NAME):
             self._tell(line, name, "name", f"{name!r} is taken for a column's name")
 

@@ -145,9 +145,7 @@ _POWER: Final = re.compile(r"[+-]?(0|[1-9]\d*)[eE][+-]?\d+")
 _GROUPED: Final = re.compile(r"[+-]?[1-9]\d{0,2}(\.\d{3})+")
 
 
-def value_of(
-    cell: str, *, decimal_comma: bool = False, sure: bool = False
-) -> str | int | float:
+def value_of(cell: str, *, decimal_comma: bool = False, sure: bool = False) -> str | int | float:
     """Return a cell's number where it is certainly one, else its text.
 
     A code such as `007` is no number, and neither is what needs more than 64 bits.

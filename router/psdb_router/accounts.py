@@ -79,17 +79,30 @@ async def on_config(request: Request) -> Reply:
 
 
 _TEXT: Final = (
-    "createRole", "createUser", "dropRole", "dropUser", "grantPrivilegesToRole",
-    "grantRolesToRole", "grantRolesToUser", "revokePrivilegesFromRole", "revokeRolesFromRole",
-    "revokeRolesFromUser", "updateRole", "updateUser",
+    "createRole",
+    "createUser",
+    "dropRole",
+    "dropUser",
+    "grantPrivilegesToRole",
+    "grantRolesToRole",
+    "grantRolesToUser",
+    "revokePrivilegesFromRole",
+    "revokeRolesFromRole",
+    "revokeRolesFromUser",
+    "updateRole",
+    "updateUser",
 )
 _OTHERS: Final = ("_mergeAuthzCollections", "dropAllRolesFromDatabase", "dropAllUsersFromDatabase")
 
 COMMANDS = (
     *(
         Command(
-            name, on_config, target="text" if name in _TEXT else "any", strict=False,
-            write_concern=True, help="Change users or roles.",
+            name,
+            on_config,
+            target="text" if name in _TEXT else "any",
+            strict=False,
+            write_concern=True,
+            help="Change users or roles.",
         )
         for name in (*_TEXT, *_OTHERS)
     ),

@@ -46,7 +46,8 @@ class Pins:
     def _still_open(self) -> list[tuple[int, str]]:
         router = self._router
         return [
-            (cursor_id, ns) for cursor_id, ns in self._cursors.items()
+            (cursor_id, ns)
+            for cursor_id, ns in self._cursors.items()
             if cursor_id in router.cursors.open or router.owners.owner(cursor_id) is not None
         ]
 

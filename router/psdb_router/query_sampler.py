@@ -49,10 +49,15 @@ class QuerySampler:
         if type(command.get(ARRAYS.get(name, ""))) is list:
             command[ARRAYS[name]] = command[ARRAYS[name]][:1]
         if len(bson_codec.encode(command)) <= _SAMPLE_BYTES_MAX:
-            self._taken.append({
-                "_id": Binary(world.random.uuid(), 4), "ns": analyzer["_id"],
-                "collectionUuid": analyzer["collUuid"], "cmdName": name, "cmd": command,
-            })
+            self._taken.append(
+                {
+                    "_id": Binary(world.random.uuid(), 4),
+                    "ns": analyzer["_id"],
+                    "collectionUuid": analyzer["collUuid"],
+                    "cmdName": name,
+                    "cmd": command,
+                }
+            )
 
     async def save(self) -> None:
         """Give the config servers what was taken; while they are away it is lost."""

@@ -138,7 +138,9 @@ class Router(Node):
         """Whether queries are sampled."""
         return bool(self.sampler.analyzers)
 
-    def compose(self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None) -> None:
+    def compose(
+        self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None
+    ) -> None:
         """Take this road from now on, and see which commands need none of it."""
         super().compose(road, in_transactions)
         self._direct = direct_routes(self.table, self.ways)
@@ -194,14 +196,17 @@ class Router(Node):
     async def report(self) -> None:
         """Ping the config servers; they answer with the collections whose queries are sampled."""
         await self.sampler.save()
-        reply = await self.routing.config.command("admin", {
-            "_configsvrReportRouter": 1,
-            "id": self.host,
-            "created": DatetimeMS(self.started_ms),
-            "mongoVersion": limits.MONGODB_VERSION,
-            "ping": DatetimeMS(self.world.clock.now_ms()),
-            "up": Int64(self.world.clock.monotonic() - self.started),
-        })
+        reply = await self.routing.config.command(
+            "admin",
+            {
+                "_configsvrReportRouter": 1,
+                "id": self.host,
+                "created": DatetimeMS(self.started_ms),
+                "mongoVersion": limits.MONGODB_VERSION,
+                "ping": DatetimeMS(self.world.clock.now_ms()),
+                "up": Int64(self.world.clock.monotonic() - self.started),
+            },
+        )
         self.sampler.analyzers = {row["_id"]: row for row in reply.get("analyzers", ())}
 
     def _foreign_database(self, row: Document, engine: Document, way: Shard) -> Shard:
@@ -246,7 +251,11 @@ class Router(Node):
             self.clock.observe_number(time)
 
     async def forward(
-        self, request: Request, channel: Shard, routed: Routed | None = None, *,
+        self,
+        request: Request,
+        channel: Shard,
+        routed: Routed | None = None,
+        *,
         opens_cursor: bool = False,
     ) -> bytes | None:
         """Send the client's bytes to a shard and return its reply's bytes."""
@@ -268,17 +277,19 @@ class Router(Node):
     ) -> bytes | None:
         """Send the client's bytes to one shard of a collection, by name."""
         channel = await self.routing.shard(shard)
-        return await self.forward(
-            request, channel, found.routed(shard), opens_cursor=opens_cursor
-        )
+        return await self.forward(request, channel, found.routed(shard), opens_cursor=opens_cursor)
 
     async def rename_everywhere(self, ns: str, fields: Document) -> None:
         """Have the config servers rename a collection, by the fields of `renameCollection`."""
         try:
-            await self.routing.config.command("admin", {
-                "_configsvrRenameCollection": ns, **fields,
-                "id": Binary(self.world.random.uuid(), 4),
-            })
+            await self.routing.config.command(
+                "admin",
+                {
+                    "_configsvrRenameCollection": ns,
+                    **fields,
+                    "id": Binary(self.world.random.uuid(), 4),
+                },
+            )
         finally:
             self.routing.forget_dropped(ns)
             self.routing.forget_dropped(fields["to"])
@@ -320,7 +331,5 @@ class Router(Node):
         shards = await self.routing.shards()
         if not shards:
             raise MongoError(Code.SHARD_NOT_FOUND, "No shards found")
-        replies = await asyncio.gather(
-            *(channel.command(db, command) for _name, channel in shards)
-        )
+        replies = await asyncio.gather(*(channel.command(db, command) for _name, channel in shards))
         return [(name, reply) for (name, _), reply in zip(shards, replies, strict=True)]

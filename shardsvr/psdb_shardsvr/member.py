@@ -95,9 +95,7 @@ class Member(Node):
     role = "mongod"
     is_config_server = False
 
-    def __init__(
-        self, world: World, table: CommandTable, options: Document, dbpath: str
-    ) -> None:
+    def __init__(self, world: World, table: CommandTable, options: Document, dbpath: str) -> None:
         super().__init__(world, table, options)
         self.dbpath = dbpath
         self.store_options = StoreOptions()
@@ -324,9 +322,7 @@ class Member(Node):
             "info": "use db.fsyncUnlock() to terminate the fsync write/snapshot lock",
         }
 
-    def ended(
-        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
-    ) -> None:
+    def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
         """Count what an operation did; keep it where its database is profiled."""
         counters = self.operations.counters
         if op.returned:
@@ -447,8 +443,12 @@ class Member(Node):
         return f"{address}:{port}" if address not in everywhere else self.host
 
     def context(
-        self, collation: Document | None = None, let: Document | None = None, *,
-        api_strict: bool = False, scripts: bool = False,
+        self,
+        collation: Document | None = None,
+        let: Document | None = None,
+        *,
+        api_strict: bool = False,
+        scripts: bool = False,
     ) -> CompileContext:
         """Make the compile context of one command, with a script engine if it may call one."""
         from psdb_query.collation.spec import Collation

@@ -23,7 +23,9 @@ def with_failure(reply: Reply, failure: Document | None) -> Reply:
 
 
 _NOT_TOLD: Final[dict[str, Document]] = {
-    "delete": {"n": 0}, "insert": {"n": 0}, "update": {"n": 0, "nModified": 0},
+    "delete": {"n": 0},
+    "insert": {"n": 0},
+    "update": {"n": 0, "nModified": 0},
 }
 
 
@@ -40,11 +42,14 @@ def answer(request: Request, reply: Reply, concern: Document) -> Reply:
 def failure(code: Code, message: str, concern: Document) -> Document:
     """Return a `writeConcernError`."""
     shown = {
-        "w": concern.get("w", 1), "wtimeout": int(concern.get("wtimeout", 0)),
+        "w": concern.get("w", 1),
+        "wtimeout": int(concern.get("wtimeout", 0)),
         "provenance": "clientSupplied",
     }
     return {
-        "code": int(code), "codeName": code_name(code), "errmsg": message,
+        "code": int(code),
+        "codeName": code_name(code),
+        "errmsg": message,
         "errInfo": {"writeConcern": shown},
     }
 

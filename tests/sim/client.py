@@ -79,7 +79,11 @@ class SimClient:
     """
 
     def __init__(
-        self, network: Network, address: tuple[str, int], seed: int, *,
+        self,
+        network: Network,
+        address: tuple[str, int],
+        seed: int,
+        *,
         timeout_seconds: float = 10.0,
     ) -> None:
         self._network = network
@@ -110,10 +114,7 @@ class SimClient:
         await self.command("admin", {"hello": 1, "internalClient": {}})
 
     async def command(
-        self,
-        db: str,
-        body: Document,
-        sequences: dict[str, list[Document]] | None = None,
+        self, db: str, body: Document, sequences: dict[str, list[Document]] | None = None
     ) -> Document:
         """Run a command; return its reply.
 
@@ -182,14 +183,10 @@ class SimClient:
     def _limit(self) -> Any:
         return asyncio.timeout(self._timeout_seconds)
 
-    async def _send(
-        self, body: Document, sequences: dict[str, list[Document]] | None
-    ) -> Document:
+    async def _send(self, body: Document, sequences: dict[str, list[Document]] | None) -> Document:
         return decode(await self._reply_to(body, sequences))
 
-    async def _reply_to(
-        self, body: Document, sequences: dict[str, list[Document]] | None
-    ) -> bytes:
+    async def _reply_to(self, body: Document, sequences: dict[str, list[Document]] | None) -> bytes:
         try:
             async with self._limit():
                 wire = await self._connected()

@@ -227,7 +227,8 @@ class SimCluster:
             machine(config_name), config_port, lambda world: ConfigServer(world, {}, "/config")
         )
         self.shard = SimNode(
-            machine(shard_name), shard_port,
+            machine(shard_name),
+            shard_port,
             lambda world: Member(world, MEMBER_COMMANDS, {}, "/shard"),
         )
         self.router = SimNode(machine(router_name), router_port, _router)
@@ -270,4 +271,3 @@ def _router(world: World) -> Router:
     config = connect_over_network(world, f"{host}:{port}")
     options = {"sharding": {"configDB": f"{host}:{port}"}}
     return Router(world, options, config, lambda name: connect_over_network(world, name))
-

@@ -474,7 +474,11 @@ class SimNetwork:
         return SimListener(fabric, address)
 
     async def connect(
-        self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *,
+        self,
+        host: str,
+        port: int,
+        factory: Callable[[], asyncio.Protocol],
+        *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
         """Three packets go to and fro; a machine that is cut off gives no answer at all."""

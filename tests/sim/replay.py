@@ -42,7 +42,11 @@ def row(result: Result, seconds: float) -> str:
 def main(arguments: list[str]) -> int:
     """Run what the command line asks for; 1 when a seed failed."""
     return by_hand.main(
-        arguments, about=__doc__, make=Scenario, row=row, totals=totals_of,
+        arguments,
+        about=__doc__,
+        make=Scenario,
+        row=row,
+        totals=totals_of,
         head=" ".join(f"{name:>9}" for name in COLUMNS),
     )
 

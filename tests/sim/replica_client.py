@@ -14,13 +14,18 @@ from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.network import Fabric
 
 NOT_PRIMARY = {
-    int(Code.NOT_WRITABLE_PRIMARY), int(Code.NOT_PRIMARY_NO_SECONDARY_OK),
+    int(Code.NOT_WRITABLE_PRIMARY),
+    int(Code.NOT_PRIMARY_NO_SECONDARY_OK),
     int(Code.NOT_PRIMARY_OR_SECONDARY),
 }
 UNKNOWN = NOT_PRIMARY | {
-    int(Code.PRIMARY_STEPPED_DOWN), int(Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE),
-    int(Code.SHUTDOWN_IN_PROGRESS), int(Code.INTERRUPTED_AT_SHUTDOWN),
-    int(Code.HOST_UNREACHABLE), int(Code.NETWORK_TIMEOUT), int(Code.LOG_WRITE_FAILED),
+    int(Code.PRIMARY_STEPPED_DOWN),
+    int(Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE),
+    int(Code.SHUTDOWN_IN_PROGRESS),
+    int(Code.INTERRUPTED_AT_SHUTDOWN),
+    int(Code.HOST_UNREACHABLE),
+    int(Code.NETWORK_TIMEOUT),
+    int(Code.LOG_WRITE_FAILED),
     int(Code.OUT_OF_DISK_SPACE),
 }
 """Errors after which nobody knows whether a write was carried out."""
@@ -42,7 +47,11 @@ class SetClient:
     """
 
     def __init__(
-        self, fabric: Fabric, name: str, hosts: list[tuple[str, int]], seed: int,
+        self,
+        fabric: Fabric,
+        name: str,
+        hosts: list[tuple[str, int]],
+        seed: int,
         timeout_seconds: float,
     ) -> None:
         self._rng = random.Random(f"set client {name} {seed}")
@@ -103,9 +112,9 @@ class SetClient:
     async def write(self, db: str, body: Document) -> Document:
         """Run a retryable write until it is answered, however often it takes."""
         self._txn_number += 1
-        return await self.sure(db, {
-            **body, "lsid": self.lsid, "txnNumber": Int64(self._txn_number),
-        })
+        return await self.sure(
+            db, {**body, "lsid": self.lsid, "txnNumber": Int64(self._txn_number)}
+        )
 
     async def sure(self, db: str, body: Document) -> Document:
         """Repeat until it is answered."""

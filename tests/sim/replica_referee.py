@@ -74,7 +74,9 @@ class Referee:
         referee = self
 
         def around(
-            owner: type[Any], name: str, after: Callable[..., None] | None = None,
+            owner: type[Any],
+            name: str,
+            after: Callable[..., None] | None = None,
             before: Callable[..., None] | None = None,
         ) -> Any:
             real = getattr(owner, name)
@@ -119,9 +121,7 @@ class Referee:
             raise self.violation(f"log matching: two histories end at entry {index} of term {term}")
         self._log()[index] = (term, hash_)
 
-    def _took_in(
-        self, journal: Journal, index: int, term: int, _line: bytes, bare: bytes
-    ) -> None:
+    def _took_in(self, journal: Journal, index: int, term: int, _line: bytes, bare: bytes) -> None:
         self._enter(index, term, journal.end.hash)
         if b',"lsid":"' in bare:
             self._note_statements(bare, (index, (term, journal.end.hash)))

@@ -40,8 +40,7 @@ def row(result: Result, _seconds: float) -> str:
 def main(arguments: list[str]) -> int:
     """Run what the command line asks for; 1 when a seed failed."""
     return by_hand.main(
-        arguments, about=__doc__, make=ReplicaScenario, row=row, totals=totals_of,
-        seconds=SECONDS,
+        arguments, about=__doc__, make=ReplicaScenario, row=row, totals=totals_of, seconds=SECONDS
     )
 
 

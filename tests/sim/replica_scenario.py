@@ -127,8 +127,13 @@ class ReplicaScenario(Trial):
     COLLECTIONS: tuple[str, ...] = ("causal", "counters", "docs", "registers")
 
     def __init__(
-        self, seed: int, *, expected: Any = None, keep_log: bool = False,
-        seconds: float = SECONDS, spoil: Callable[[SimNode], None] | None = None,
+        self,
+        seed: int,
+        *,
+        expected: Any = None,
+        keep_log: bool = False,
+        seconds: float = SECONDS,
+        spoil: Callable[[SimNode], None] | None = None,
     ) -> None:
         rng = random.Random(f"replica scenario {seed}")
         plan = Plan.draw(seed, rng)
@@ -144,7 +149,8 @@ class ReplicaScenario(Trial):
             node.store_options = replace(draw_store_options(rng), oplog_bytes=10**9)
             if self.plan.short_logs:
                 node.store_options = replace(
-                    node.store_options, oplog_bytes=rng.choice([0, 20_000]),
+                    node.store_options,
+                    oplog_bytes=rng.choice([0, 20_000]),
                     segment_bytes=rng.choice([2000, 20_000]),
                     checkpoint_log_bytes=rng.choice([5000, 50_000]),
                 )
@@ -194,7 +200,10 @@ class ReplicaScenario(Trial):
         self.clients += 1
         hosts = [(node.name, PORT) for node in self.nodes]
         return SetClient(
-            self.fabric, f"client{self.clients}", hosts, self.rng.getrandbits(32),
+            self.fabric,
+            f"client{self.clients}",
+            hosts,
+            self.rng.getrandbits(32),
             self.plan.timeout_seconds,
         )
 
@@ -245,7 +254,8 @@ class ReplicaScenario(Trial):
         client = self.client()
         first = next(iter(client.members.values()))
         config = {
-            "_id": "rs0", "members": hosts,
+            "_id": "rs0",
+            "members": hosts,
             "settings": {"electionTimeoutMillis": self.rng.choice([1000, 1000, 2000])},
         }
         await first.command("admin", {"replSetInitiate": config})
@@ -371,7 +381,9 @@ class ReplicaScenario(Trial):
             cuts = [(one, other)]
         elif shape == "ring":
             cuts = [
-                (a, b) for i, a in enumerate(names) for j, b in enumerate(names)
+                (a, b)
+                for i, a in enumerate(names)
+                for j, b in enumerate(names)
                 if i != j and (j - i) % len(names) != 1
             ]
         else:
@@ -492,10 +504,13 @@ class ReplicaScenario(Trial):
     async def step_down(self) -> None:
         """Ask the primary to hand leadership over."""
         seconds = self.rng.choice([1, 3, 10])
-        await self.administer({
-            "replSetStepDown": seconds, "secondaryCatchUpPeriodSecs": min(seconds, 2),
-            "force": self.rng.random() < 0.5,
-        })
+        await self.administer(
+            {
+                "replSetStepDown": seconds,
+                "secondaryCatchUpPeriodSecs": min(seconds, 2),
+                "force": self.rng.random() < 0.5,
+            }
+        )
 
     async def administer(self, command: Document) -> None:
         """Send a command to the primary, come of it what may."""
@@ -584,9 +599,9 @@ class ReplicaScenario(Trial):
         while True:
             try:
                 primary = await client.find_primary()
-                rows = await primary.find_all(DB, {
-                    "find": name, "batchSize": 1000, "readConcern": {"level": "majority"},
-                })
+                rows = await primary.find_all(
+                    DB, {"find": name, "batchSize": 1000, "readConcern": {"level": "majority"}}
+                )
             except (ConnectionLost, MongoError) as error:
                 if isinstance(error, MongoError) and error.code not in UNKNOWN:
                     raise Violation(f"reading {name}: {error!r}") from error

@@ -107,10 +107,16 @@ class Registers(Worker):
 
     async def read(self, key: str) -> None:
         op = self.begin(key, "read")
-        reply = await self.client.command(DB, {
-            "find": "registers", "filter": {"_id": key}, "limit": 1, "singleBatch": True,
-            "readConcern": {"level": "linearizable"},
-        })
+        reply = await self.client.command(
+            DB,
+            {
+                "find": "registers",
+                "filter": {"_id": key},
+                "limit": 1,
+                "singleBatch": True,
+                "readConcern": {"level": "linearizable"},
+            },
+        )
         rows = reply["cursor"]["firstBatch"]
         op.value = rows[0]["v"] if rows else None
         op.end = self.books.now()
@@ -135,10 +141,13 @@ class Registers(Worker):
     async def compare_and_set(self, key: str, value: str) -> None:
         old = self.last[key]
         op = self.begin(key, "cas", value, old)
-        reply = await self.send({
-            "findAndModify": "registers", "query": {"_id": key, "v": old},
-            "update": {"$set": {"v": value}},
-        })
+        reply = await self.send(
+            {
+                "findAndModify": "registers",
+                "query": {"_id": key, "v": old},
+                "update": {"$set": {"v": value}},
+            }
+        )
         if reply["value"] is None:
             self.books.history[key].remove(op)
             self.last.pop(key)
@@ -237,7 +246,10 @@ class Witness(Worker):
 
     async def step(self) -> None:
         body: Document = {
-            "find": "docs", "sort": {"_id": -1}, "limit": 20, "singleBatch": True,
+            "find": "docs",
+            "sort": {"_id": -1},
+            "limit": 20,
+            "singleBatch": True,
             "readConcern": {"level": "majority"},
         }
         try:
@@ -251,7 +263,8 @@ class Witness(Worker):
 
     def check(self, state: dict[str, dict[Any, Document]]) -> None:
         gone = [
-            key for key, who in self.books.witnessed.items()
+            key
+            for key, who in self.books.witnessed.items()
             if who != "deleted" and key not in state["docs"]
         ]
         expect(not gone, f"seen at the majority's state, and gone: {gone[:5]}")
@@ -268,7 +281,10 @@ class Causal(Worker):
             DB, {"update": "causal", "updates": [update], "writeConcern": MAJORITY}
         )
         body: Document = {
-            "find": "causal", "filter": {"_id": key}, "singleBatch": True, "limit": 1,
+            "find": "causal",
+            "filter": {"_id": key},
+            "singleBatch": True,
+            "limit": 1,
             "readConcern": {"level": "majority", "afterClusterTime": reply["operationTime"]},
             "$clusterTime": reply["$clusterTime"],
         }

@@ -33,16 +33,21 @@ class KeyChanger(Mover):
         name = rng.choice(self.trial.busy)
         ns, key = f"{DB}.{name}", self.trial.sharded[name]
         other = rng.choice([key, {"_id": 1}, {"_id": "hashed"}, dict.fromkeys(key, "hashed")])
-        return rng.choices([
-            {
-                "reshardCollection": ns, "key": other, "forceRedistribution": True,
-                "numInitialChunks": rng.randint(1, 3),
-            },
-            {"unshardCollection": ns, "toShard": shard},
-            {"shardCollection": ns, "key": {"_id": 1}},
-            {"moveCollection": f"{DB}.counters", "toShard": shard},
-            {"abortReshardCollection": ns},
-        ], [8, 1, 1, 1, 2])[0]
+        return rng.choices(
+            [
+                {
+                    "reshardCollection": ns,
+                    "key": other,
+                    "forceRedistribution": True,
+                    "numInitialChunks": rng.randint(1, 3),
+                },
+                {"unshardCollection": ns, "toShard": shard},
+                {"shardCollection": ns, "key": {"_id": 1}},
+                {"moveCollection": f"{DB}.counters", "toShard": shard},
+                {"abortReshardCollection": ns},
+            ],
+            [8, 1, 1, 1, 2],
+        )[0]
 
 
 class WithReshardings(ShardedScenario):
@@ -61,17 +66,25 @@ class WithReshardings(ShardedScenario):
     async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:
         await super().settle(workers, tasks)
         end = self.loop.time() + 2 * SETTLE_SECONDS_MAX
-        while left := [
-            change.describe() for node in self.groups["config"]
-            for change in node.member.sharding.service.running
-        ] + [  # what a primary has yet to take up
-            row for node in self.groups["config"]
-            if not any(one.member.replica_set.is_primary for one in self.groups["config"])
-            for row in node.member.sharding.records.all("ddlCoordinators")
-        ] + [
-            (node.name, one.ns) for node in self.members()
-            for one in node.member.engine.collections(DB) if one.name.startswith(PREFIX)
-        ]:
+        while (
+            left := [
+                change.describe()
+                for node in self.groups["config"]
+                for change in node.member.sharding.service.running
+            ]
+            + [  # what a primary has yet to take up
+                row
+                for node in self.groups["config"]
+                if not any(one.member.replica_set.is_primary for one in self.groups["config"])
+                for row in node.member.sharding.records.all("ddlCoordinators")
+            ]
+            + [
+                (node.name, one.ns)
+                for node in self.members()
+                for one in node.member.engine.collections(DB)
+                if one.name.startswith(PREFIX)
+            ]
+        ):
             expect(self.loop.time() < end, f"left of reshardings: {left}")
             await asyncio.sleep(0.5)
 
@@ -102,7 +115,13 @@ def totals_of(results: list[Result]) -> dict[str, int]:
 
 
 if __name__ == "__main__":
-    raise SystemExit(by_hand.main(
-        sys.argv[1:], about=__doc__, make=scenario, row=sharded_replay.row, totals=totals_of,
-        seconds=SECONDS,
-    ))
+    raise SystemExit(
+        by_hand.main(
+            sys.argv[1:],
+            about=__doc__,
+            make=scenario,
+            row=sharded_replay.row,
+            totals=totals_of,
+            seconds=SECONDS,
+        )
+    )

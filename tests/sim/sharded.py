@@ -49,11 +49,31 @@ ITEMS = 40
 TOKEN_KEYS = 100
 SECONDS = 12.0
 UNKNOWN = LOST | {
-    6, 24, 43, 46, 50, 70, 89, 91, 117, 125, 133, 175, 202, 237, 249, 262, 9001, 13388,
+    6,
+    24,
+    43,
+    46,
+    50,
+    70,
+    89,
+    91,
+    117,
+    125,
+    133,
+    175,
+    202,
+    237,
+    249,
+    262,
+    9001,
+    13388,
 }
 """Errors that an application would try again after: nobody answered, or it was a bad moment."""
 SHARDED = {
-    "causal": {"_id": 1}, "docs": {"_id": "hashed"}, "items": {"k": 1}, "registers": {"_id": 1},
+    "causal": {"_id": 1},
+    "docs": {"_id": "hashed"},
+    "items": {"k": 1},
+    "registers": {"_id": 1},
     "tags": {"k": 1},
 }
 """The sharded collections with their keys; `counters` lives on the primary shard."""
@@ -84,11 +104,14 @@ class Plan:
             silent=rng.choice([0.0, 0.2, 0.8]),
             silent_seconds=rng.choice([0.5, 3.0]),
         )
-        shards, members, config_servers = rng.choice([
-            (2, 3, 3), (2, 3, 3), (2, 3, 1), (3, 1, 1), (3, 1, 3),
-        ])
+        shards, members, config_servers = rng.choice(
+            [(2, 3, 3), (2, 3, 3), (2, 3, 1), (3, 1, 1), (3, 1, 3)]
+        )
         return cls(
-            seed, shards, members, config_servers,
+            seed,
+            shards,
+            members,
+            config_servers,
             shuffles=rng.random() < 0.8,
             pause_seconds=rng.choice([0.5, 1.0, 2.0]),
             disk_seconds=rng.choice([0.0005, 0.002, 0.01]),
@@ -168,15 +191,16 @@ class Adder(Worker):
             )
             done = reply["n"] == 1 and "writeErrors" not in reply
         else:
-            reply = await self.client.write(DB, {
-                "findAndModify": "items", "query": query, "update": {"$inc": {"n": 1}},
-            })
+            reply = await self.client.write(
+                DB, {"findAndModify": "items", "query": query, "update": {"$inc": {"n": 1}}}
+            )
             done = reply["value"] is not None
         expect(done, f"{self.name}: {query} was not found: {reply}")
 
     def check(self, state: dict[str, dict[Any, Document]]) -> None:
         wrong = {
-            k: (state["items"][k]["n"], n) for k, n in self.added.items()
+            k: (state["items"][k]["n"], n)
+            for k, n in self.added.items()
             if state["items"][k]["n"] != n
         }
         expect(not wrong, f"{self.name}: (found, added) {wrong}")
@@ -197,19 +221,26 @@ class Upserter(Worker):
         tag = f"{self.name}-{self.rng.randrange(1 + len(self.added))}"
         self.added[tag] = self.added.get(tag, 0) + 1
         place: Document = {"$floor": {"$multiply": [{"$rand": {}}, ITEMS]}}
-        update = [{"$set": {
-            "n": {"$add": [{"$ifNull": ["$n", 0]}, 1]}, "k": {"$ifNull": ["$k", place]},
-        }}]
+        update = [
+            {"$set": {"n": {"$add": [{"$ifNull": ["$n", 0]}, 1]}, "k": {"$ifNull": ["$k", place]}}}
+        ]
         if self.rng.random() < 0.6:
-            reply = await self.client.write(DB, {
-                "update": "tags", "updates": [{"q": {"tag": tag}, "u": update, "upsert": True}],
-            })
+            reply = await self.client.write(
+                DB,
+                {"update": "tags", "updates": [{"q": {"tag": tag}, "u": update, "upsert": True}]},
+            )
             done = reply["n"] == 1 and "writeErrors" not in reply
         else:
-            reply = await self.client.write(DB, {
-                "findAndModify": "tags", "query": {"tag": tag}, "update": update,
-                "upsert": True, "new": True,
-            })
+            reply = await self.client.write(
+                DB,
+                {
+                    "findAndModify": "tags",
+                    "query": {"tag": tag},
+                    "update": update,
+                    "upsert": True,
+                    "new": True,
+                },
+            )
             done = reply["value"] is not None
         expect(done, f"{self.name}: {tag} was not counted: {reply}")
 
@@ -230,10 +261,13 @@ class Everyone(Worker):
     async def step(self) -> None:
         turn = str(len(self.turns))
         self.turns[turn] = False
-        reply = await self.client.command(DB, {
-            "update": "items",
-            "updates": [{"q": {}, "u": {"$inc": {f"all.{turn}": 1}}, "multi": True}],
-        })
+        reply = await self.client.command(
+            DB,
+            {
+                "update": "items",
+                "updates": [{"q": {}, "u": {"$inc": {f"all.{turn}": 1}}, "multi": True}],
+            },
+        )
         expect("writeErrors" not in reply, f"{self.name}: {reply}")
         expect(reply["n"] == ITEMS, f"{self.name} hit {reply['n']}")
         self.turns[turn] = True
@@ -309,9 +343,11 @@ class Mover(Worker):
                 return {"mergeAllChunksOnShard": ns, "shard": rng.choice(shards)}
             return {**command, "find": {next(iter(key)): self.value(name)}}
         if kind == "split":
-            return {"split": ns, "find": {next(iter(key)): self.value(name)}} if (
-                name == "docs"
-            ) else {"split": ns, "middle": {next(iter(key)): self.value(name)}}
+            return (
+                {"split": ns, "find": {next(iter(key)): self.value(name)}}
+                if (name == "docs")
+                else {"split": ns, "middle": {next(iter(key)): self.value(name)}}
+            )
         if kind == "mergeAll":
             return {"mergeAllChunksOnShard": ns, "shard": rng.choice(shards)}
         if kind == "movePrimary":
@@ -359,8 +395,13 @@ class ShardedScenario(ReplicaScenario):
     sharded: Document = SHARDED
 
     def __init__(
-        self, seed: int, *, expected: Any = None, keep_log: bool = False,
-        seconds: float = SECONDS, plan: Plan | None = None,
+        self,
+        seed: int,
+        *,
+        expected: Any = None,
+        keep_log: bool = False,
+        seconds: float = SECONDS,
+        plan: Plan | None = None,
     ) -> None:
         rng = random.Random(f"sharded scenario {seed}")
         plan = plan or Plan.draw(seed, rng)
@@ -416,7 +457,9 @@ class ShardedScenario(ReplicaScenario):
         def build(world: World) -> Router:
             config = connect_over_network(world, host)
             return Router(
-                world, {"sharding": {"configDB": host}}, config,
+                world,
+                {"sharding": {"configDB": host}},
+                config,
                 lambda one: connect_over_network(world, one),
             )
 
@@ -453,18 +496,25 @@ class ShardedScenario(ReplicaScenario):
         """Make a client of a set."""
         self.clients += 1
         return SetClient(
-            self.fabric, f"client{self.clients}", [(node.name, PORT) for node in group],
-            self.rng.getrandbits(32), self.plan.timeout_seconds,
+            self.fabric,
+            f"client{self.clients}",
+            [(node.name, PORT) for node in group],
+            self.rng.getrandbits(32),
+            self.plan.timeout_seconds,
         )
 
     def router_client(self) -> RouterClient:
         """Make a client of either router."""
         self.clients += 1
         router = ROUTERS[self.clients % len(ROUTERS)]
-        return RouterClient(SimClient(
-            self.fabric.network(f"client{self.clients}"), (router, ROUTER_PORT),
-            self.rng.getrandbits(32), timeout_seconds=self.plan.timeout_seconds,
-        ))
+        return RouterClient(
+            SimClient(
+                self.fabric.network(f"client{self.clients}"),
+                (router, ROUTER_PORT),
+                self.rng.getrandbits(32),
+                timeout_seconds=self.plan.timeout_seconds,
+            )
+        )
 
     def run(self) -> Result:  # type: ignore[override]
         """Run it; raises what broke."""
@@ -516,10 +566,9 @@ class ShardedScenario(ReplicaScenario):
         name = group[0].name.rpartition("-")[0]
         client = self.client()
         config = {
-            "_id": name, "settings": {"electionTimeoutMillis": 1000},
-            "members": [
-                {"_id": n, "host": f"{node.name}:{PORT}"} for n, node in enumerate(group)
-            ],
+            "_id": name,
+            "settings": {"electionTimeoutMillis": 1000},
+            "members": [{"_id": n, "host": f"{node.name}:{PORT}"} for n, node in enumerate(group)],
         }
         if name == CONFIG:
             config["configsvr"] = True
@@ -538,9 +587,11 @@ class ShardedScenario(ReplicaScenario):
         await self.surely(client, {"balancerStop": 1})
         for name, key in self.sharded.items():
             await self.surely(client, {"shardCollection": f"{DB}.{name}", "key": key})
-        inserted = await sure.write(DB, {"insert": "items"}, {"documents": [
-            {"_id": k, "k": k, "n": 0} for k in range(ITEMS)
-        ]})
+        inserted = await sure.write(
+            DB,
+            {"insert": "items"},
+            {"documents": [{"_id": k, "k": k, "n": 0} for k in range(ITEMS)]},
+        )
         self.items_since: Document = {
             "readConcern": {"level": "local", "afterClusterTime": inserted["operationTime"]},
             "$clusterTime": inserted["$clusterTime"],
@@ -574,7 +625,8 @@ class ShardedScenario(ReplicaScenario):
             ]
         workers.append(Counter(books, "count", client()))  # type: ignore[arg-type]
         workers += [
-            Inserter(books, f"ins{n}", client()) for n in range(2)  # type: ignore[arg-type]
+            Inserter(books, f"ins{n}", client())
+            for n in range(2)  # type: ignore[arg-type]
         ]
         workers.append(Witness(books, "witness", client()))  # type: ignore[arg-type]
         workers.append(Causal(books, "causal", client()))  # type: ignore[arg-type]
@@ -766,9 +818,7 @@ class ShardedScenario(ReplicaScenario):
         await client.sure(DB, {"dropDatabase": 1})
         await client.close()
 
-    async def read_all(
-        self, client: RouterClient, name: str, db: str = DB
-    ) -> dict[Any, Document]:
+    async def read_all(self, client: RouterClient, name: str, db: str = DB) -> dict[Any, Document]:
         """Read a whole collection through a router."""
         end = self.loop.time() + SETTLE_SECONDS_MAX
         while True:
@@ -799,11 +849,13 @@ class ShardedScenario(ReplicaScenario):
                     self.group = self.groups[shard]
                     leader = self.leader()
                     self.group = None
-                    collection = None if leader is None else (
-                        leader.member.engine.collection(DB, name))
+                    collection = (
+                        None if leader is None else (leader.member.engine.collection(DB, name))
+                    )
                     held[name] += 0 if collection is None else collection.count
             wrong = {
-                name: (count, len(state[name])) for name, count in held.items()
+                name: (count, len(state[name]))
+                for name, count in held.items()
                 if count != len(state[name])
             }
             if not wrong:
@@ -821,16 +873,16 @@ def _of_a_set(fault: Any) -> Callable[[ShardedScenario], Coroutine[Any, Any, Non
 
 
 _OF_SEVERAL = (
-    ReplicaScenario.cut_power, ReplicaScenario.part, ReplicaScenario.reconfigure,
+    ReplicaScenario.cut_power,
+    ReplicaScenario.part,
+    ReplicaScenario.reconfigure,
     ReplicaScenario.step_down,
 )
 FAULTS: dict[str, Callable[[ShardedScenario], Coroutine[Any, Any, None]]] = {
     "config_gone": ShardedScenario.config_gone,
     "cut_cables": ShardedScenario.cut_cables,
     "restart_router": ShardedScenario.restart_router,
-    **{
-        name: _of_a_set(fault) for name, fault in SET_FAULTS.items()
-    },
+    **{name: _of_a_set(fault) for name, fault in SET_FAULTS.items()},
 }
 
 

@@ -18,8 +18,10 @@ from sim.workload import expect
 
 TOKENS = 6
 _OPEN = {
-    int(Code.DUPLICATE_KEY), int(Code.INCOMPLETE_TRANSACTION_HISTORY),
-    int(Code.NO_SUCH_TRANSACTION), int(Code.WRITE_CONFLICT),
+    int(Code.DUPLICATE_KEY),
+    int(Code.INCOMPLETE_TRANSACTION_HISTORY),
+    int(Code.NO_SUCH_TRANSACTION),
+    int(Code.WRITE_CONFLICT),
 }
 """It has met an orphan, another transaction or a failover, or was sent again when it was one."""
 
@@ -64,7 +66,10 @@ class TransactionsOverShards(ShardedScenario):
     """One run; everything about it follows from the seed."""
 
     sharded: Document = {  # noqa: RUF012
-        **SHARDED, "accounts": {"_id": 1}, "lists": {"_id": 1}, "tokens": {"k": 1},
+        **SHARDED,
+        "accounts": {"_id": 1},
+        "lists": {"_id": 1},
+        "tokens": {"k": 1},
     }
     appending: list[ShardedAppends]
 
@@ -72,15 +77,20 @@ class TransactionsOverShards(ShardedScenario):
         await super().prepare()
         client = self.router_client()
         for name, middle in (
-            ("accounts", {"_id": ACCOUNTS[2]}), ("lists", {"_id": LISTS[2]}),
+            ("accounts", {"_id": ACCOUNTS[2]}),
+            ("lists", {"_id": LISTS[2]}),
             ("tokens", {"k": TOKEN_KEYS // 2}),
         ):
             ns = f"{DB}.{name}"
             await self.surely(client, {"split": ns, "middle": middle})
             await self.surely(client, {"moveChunk": ns, "find": middle, "to": self.shards[-1]})
-        await client.write(DB, {"insert": "tokens", "documents": [
-            {"_id": token, "k": token, "n": 0} for token in range(TOKENS)
-        ]})
+        await client.write(
+            DB,
+            {
+                "insert": "tokens",
+                "documents": [{"_id": token, "k": token, "n": 0} for token in range(TOKENS)],
+            },
+        )
         await client.close()
 
     def workers(self) -> list[Worker]:
@@ -96,5 +106,6 @@ class TransactionsOverShards(ShardedScenario):
             *(ShardedTransfers(books, f"transfer{n}", client(), client().inner) for n in range(4)),
             ShardedAuditor(books, "auditor", client()),  # type: ignore[arg-type]
             *(TokenMover(books, f"token{n}", client(), own) for n, own in enumerate(tokens)),
-            *self.appending, *self.movers,
+            *self.appending,
+            *self.movers,
         ]

@@ -49,7 +49,9 @@ class ShardedTransfers(Transfers):
         """Commit until there is an answer, from whichever router."""
         while True:
             body: Document = {
-                "commitTransaction": 1, "writeConcern": MAJORITY, "recoveryToken": self.token,
+                "commitTransaction": 1,
+                "writeConcern": MAJORITY,
+                "recoveryToken": self.token,
             }
             try:
                 await self.send(body, "admin")

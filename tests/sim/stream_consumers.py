@@ -29,7 +29,9 @@ from sim.workload import expect
 
 RESUMABLE = UNKNOWN | {13, 43, 63, 133, 150, 189, 234, 237}
 LEVELS: dict[str, tuple[str, Any]] = {
-    "collection": (DB, "accounts"), "database": (DB, 1), "cluster": ("admin", 1),
+    "collection": (DB, "accounts"),
+    "database": (DB, 1),
+    "cluster": ("admin", 1),
 }
 
 
@@ -66,16 +68,18 @@ class Consumer(Worker):
             spec["allChangesForCluster"] = True
         size: Document = {"batchSize": self.rng.choice([1, 3, 20, 1000])}
         try:
-            reply = await client.command(self.db, {
-                "aggregate": self.target, "pipeline": [{"$changeStream": spec}], "cursor": size,
-            })
+            reply = await client.command(
+                self.db,
+                {"aggregate": self.target, "pipeline": [{"$changeStream": spec}], "cursor": size},
+            )
             cursor = reply["cursor"]
             self.take(cursor, cursor["firstBatch"])
             name = cursor["ns"].partition(".")[2]
             for _ in range(batches):
-                reply = await client.command(self.db, {
-                    "getMore": Int64(cursor["id"]), "collection": name, **size, "maxTimeMS": 500,
-                })
+                reply = await client.command(
+                    self.db,
+                    {"getMore": Int64(cursor["id"]), "collection": name, **size, "maxTimeMS": 500},
+                )
                 self.take(reply["cursor"], reply["cursor"]["nextBatch"])
             if self.rng.random() < 0.7:
                 kill: Document = {"killCursors": name, "cursors": [cursor["id"]]}
@@ -133,7 +137,8 @@ class Consumer(Worker):
             there = {repr(key): row for key, row in rows.items()}
             seen = self.state.get(f"{DB}.{name}", {})
             wrong = {
-                key: (seen.get(key), there.get(key)) for key in {*seen, *there}
+                key: (seen.get(key), there.get(key))
+                for key in {*seen, *there}
                 if seen.get(key) != there.get(key)
             }
             some = dict(list(wrong.items())[:3])
@@ -202,9 +207,11 @@ class StreamScenario(TransactionsOverShards):
         ]
         return [
             *(ShardedTransfers(books, f"transfer{n}", client(), client().inner) for n in range(3)),
-            Adder(books, "add", client(), list(range(20))), Upserter(books, "tag", client()),
+            Adder(books, "add", client(), list(range(20))),
+            Upserter(books, "tag", client()),
             TokenMover(books, "token", client(), list(range(TOKENS))),
-            *self.movers, *self.consumers,
+            *self.movers,
+            *self.consumers,
         ]
 
     async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:

@@ -34,9 +34,13 @@ class Recorded:
         self.errors = list(errors)
         self.steps: list[str] = []
         self.kind = Kind(
-            "recorded", "RecordedCoordinator", store.COORDINATORS,
-            (Phase("first", self.step, undo=self.undo, attempts=attempts),
-             Phase("second", self.step)),
+            "recorded",
+            "RecordedCoordinator",
+            store.COORDINATORS,
+            (
+                Phase("first", self.step, undo=self.undo, attempts=attempts),
+                Phase("second", self.step),
+            ),
             locks=lambda document: (document["_id"],),
         )
 
@@ -84,13 +88,16 @@ async def nothing_under_way(cluster: SimCluster) -> bool:
     return not await rows_of(cluster, store.COORDINATORS)
 
 
-@pytest.mark.parametrize(("recorded", "steps", "code"), [
-    (Recorded(), ["first", "second"], None),
-    (Recorded(AWAY, BUSY), ["first", "undo", "first", "undo", "first", "second"], None),
-    (Recorded(AWAY, AWAY, AWAY), ["first", "undo"] * 3, 6),
-    (Recorded(WRONG), ["first", "undo"], 2),
-    (Recorded(WRONG, WRONG, attempts=None), [*["first", "undo"] * 2, "first", "second"], None),
-])
+@pytest.mark.parametrize(
+    ("recorded", "steps", "code"),
+    [
+        (Recorded(), ["first", "second"], None),
+        (Recorded(AWAY, BUSY), ["first", "undo", "first", "undo", "first", "second"], None),
+        (Recorded(AWAY, AWAY, AWAY), ["first", "undo"] * 3, 6),
+        (Recorded(WRONG), ["first", "undo"], 2),
+        (Recorded(WRONG, WRONG, attempts=None), [*["first", "undo"] * 2, "first", "second"], None),
+    ],
+)
 def test_phases_are_written_run_undone_and_repeated(
     recorded: Recorded, steps: list[str], code: int | None
 ) -> None:
@@ -108,9 +115,10 @@ def test_phases_are_written_run_undone_and_repeated(
     play(script)
 
 
-@pytest.mark.parametrize(("phase", "attempts", "steps"), [
-    ("first", 2, ["undo", "first", "second"]), ("first", 1, ["undo"]), ("second", 1, ["second"]),
-])
+@pytest.mark.parametrize(
+    ("phase", "attempts", "steps"),
+    [("first", 2, ["undo", "first", "second"]), ("first", 1, ["undo"]), ("second", 1, ["second"])],
+)
 def test_a_new_primary_takes_up_what_it_finds(
     monkeypatch: pytest.MonkeyPatch, phase: str, attempts: int, steps: list[str]
 ) -> None:
@@ -120,8 +128,9 @@ def test_a_new_primary_takes_up_what_it_finds(
     async def script(cluster: SimCluster) -> None:
         member = cluster.config.member
         await cluster.config.run(store.ready(member, store.COORDINATORS))
-        store.write(member, [
-            (store.COORDINATORS, {"_id": "db.x", "op": "recorded", "phase": phase})])
+        store.write(
+            member, [(store.COORDINATORS, {"_id": "db.x", "op": "recorded", "phase": phase})]
+        )
         await cluster.config.run(store.settled(member))
         cluster.config.cut_power()
         await cluster.config.start()
@@ -140,7 +149,8 @@ def test_who_asks_for_the_same_joins_and_who_asks_for_another_change_waits() -> 
         other = Recorded()
         kind = replace(other.kind, name="other")
         assert await asyncio.gather(
-            first, carry_out(cluster, recorded.kind), carry_out(cluster, kind)) == [{}, {}, {}]
+            first, carry_out(cluster, recorded.kind), carry_out(cluster, kind)
+        ) == [{}, {}, {}]
         assert recorded.steps == ["first", "undo", "first", "second"]
         assert other.steps == ["first", "second"]
 
@@ -166,14 +176,18 @@ async def prepare(cluster: SimCluster) -> None:
     await client.command(DB, {"insert": "c", "documents": [{"_id": 1, "n": 1}]})
     await client.command("admin", {"shardCollection": f"{DB}.s", "key": {"_id": 1}})
     await client.command(DB, {"insert": "s", "documents": [{"_id": 1, "n": 1}]})
-    await client.command(DB, {
-        "createIndexes": "s", "indexes": [{"key": {"_id": 1, "n": 1}, "name": "both"}]})
+    await client.command(
+        DB, {"createIndexes": "s", "indexes": [{"key": {"_id": 1, "n": 1}, "name": "both"}]}
+    )
 
 
-@pytest.mark.parametrize(("module", "command"), [
-    (shard_collection, {"shardCollection": f"{DB}.c", "key": {"_id": 1}}),
-    (refine_key, {"refineCollectionShardKey": f"{DB}.s", "key": {"_id": 1, "n": 1}}),
-])
+@pytest.mark.parametrize(
+    ("module", "command"),
+    [
+        (shard_collection, {"shardCollection": f"{DB}.c", "key": {"_id": 1}}),
+        (refine_key, {"refineCollectionShardKey": f"{DB}.s", "key": {"_id": 1, "n": 1}}),
+    ],
+)
 @pytest.mark.parametrize("step", ["_commit", "unblock"])
 def test_a_change_goes_on_after_a_crash(
     monkeypatch: pytest.MonkeyPatch, module: Any, command: Document, step: str
@@ -189,9 +203,14 @@ def test_a_change_goes_on_after_a_crash(
         await asyncio.sleep(1000)
 
     first, last = kind.phases
-    stuck = replace(kind, phases=(
-        (replace(first, run=wait), last) if step == "_commit" else (first, replace(last, run=wait))
-    ))
+    stuck = replace(
+        kind,
+        phases=(
+            (replace(first, run=wait), last)
+            if step == "_commit"
+            else (first, replace(last, run=wait))
+        ),
+    )
 
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
@@ -205,8 +224,11 @@ def test_a_change_goes_on_after_a_crash(
             await asked
         before = cluster.loop.time()
         await until(cluster, lambda: nothing_under_way(cluster))
-        row = next(row for row in await rows_of(cluster, "collections")
-                   if row["_id"] == next(iter(command.values())))
+        row = next(
+            row
+            for row in await rows_of(cluster, "collections")
+            if row["_id"] == next(iter(command.values()))
+        )
         assert row["key"] == command["key"]
         found = await cluster.client().command(DB, {"find": row["_id"].partition(".")[2]})
         assert found["cursor"]["firstBatch"] == [{"_id": 1, "n": 1}]
@@ -244,11 +266,17 @@ def test_drops_that_an_earlier_release_began_are_ended() -> None:
         assert row is not None
         await cluster.client().command("other", {"insert": "c", "documents": [{}]})
         await cluster.config.run(store.ready(member, store.COORDINATORS))
-        store.write(member, [
-            (store.COORDINATORS, {"_id": f"{DB}.s", "op": "drop", "uuid": row["uuid"]}),
-            (store.COORDINATORS, {
-                "_id": "other", "op": "dropDatabase", "id": Binary(b"i" * 16, 4)}),
-        ], [("collections", f"{DB}.s")])
+        store.write(
+            member,
+            [
+                (store.COORDINATORS, {"_id": f"{DB}.s", "op": "drop", "uuid": row["uuid"]}),
+                (
+                    store.COORDINATORS,
+                    {"_id": "other", "op": "dropDatabase", "id": Binary(b"i" * 16, 4)},
+                ),
+            ],
+            [("collections", f"{DB}.s")],
+        )
         await cluster.config.run(store.settled(member))
         cluster.config.cut_power()
         await cluster.config.start()
@@ -268,9 +296,15 @@ def shards_document(phase: str, row: Document) -> Document:
     if phase == "catalogue":
         return {"_id": identifier, "ns": f"{DB}.s", "phase": phase}
     return {
-        "_id": identifier, "ns": f"{DB}.s", "uuid": bytes(row["uuid"]),
-        "range": {"min": {"_id": 0}, "max": {"_id": 9}}, "keyPattern": {"_id": 1},
-        "toShard": "far", "toHost": "far:1", "bytesMax": 2**28, "phase": phase,
+        "_id": identifier,
+        "ns": f"{DB}.s",
+        "uuid": bytes(row["uuid"]),
+        "range": {"min": {"_id": 0}, "max": {"_id": 9}},
+        "keyPattern": {"_id": 1},
+        "toShard": "far",
+        "toHost": "far:1",
+        "bytesMax": 2**28,
+        "phase": phase,
     }
 
 
@@ -278,24 +312,39 @@ async def commit(cluster: SimCluster, document: Document) -> None:
     """Do what the donor of a migration asks the config server for."""
     donor = SimClient(cluster.fabric.network("shard0"), CONFIG_ADDRESS, 1)
     await donor.claim()
-    await donor.command("admin", {
-        "_configsvrCommitMigration": 1, "id": document["_id"], "ns": document["ns"],
-        "uuid": Binary(document["uuid"], 4), "range": document["range"], "fromShard": "shard0",
-        "toShard": document["toShard"],
-    })
+    await donor.command(
+        "admin",
+        {
+            "_configsvrCommitMigration": 1,
+            "id": document["_id"],
+            "ns": document["ns"],
+            "uuid": Binary(document["uuid"], 4),
+            "range": document["range"],
+            "fromShard": "shard0",
+            "toShard": document["toShard"],
+        },
+    )
 
 
-@pytest.mark.parametrize(("phase", "outcome"), [
-    ("cloning", None), ("section", None), ("section", "committed"), ("catalogue", None),
-])
+@pytest.mark.parametrize(
+    ("phase", "outcome"),
+    [("cloning", None), ("section", None), ("section", "committed"), ("catalogue", None)],
+)
 def test_a_shard_ends_what_an_earlier_release_began(phase: str, outcome: str | None) -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         config, shard = cluster.config.member, cluster.shard.member
         row = store.find(config, "collections", f"{DB}.s")
         assert row is not None
-        store.write(config, [("shards", {
-            "_id": "far", "host": "far:1", "state": 1, "topologyTime": Timestamp(1, 1)})])
+        store.write(
+            config,
+            [
+                (
+                    "shards",
+                    {"_id": "far", "host": "far:1", "state": 1, "topologyTime": Timestamp(1, 1)},
+                )
+            ],
+        )
         document = shards_document(phase, row)
         records = shard.sharding.records
         await cluster.shard.run(records.write(put=[("migrationCoordinators", document)]))
@@ -323,21 +372,30 @@ def test_current_op_shows_changes_under_way() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         cluster.shard.hang_disk("journal", 5.0)
-        asked = asyncio.create_task(cluster.client("asker").command(
-            "admin", {"shardCollection": f"{DB}.c", "key": {"_id": 1}}))
+        asked = asyncio.create_task(
+            cluster.client("asker").command(
+                "admin", {"shardCollection": f"{DB}.c", "key": {"_id": 1}}
+            )
+        )
         rows: dict[str, Document] = {}
 
         async def both_are_shown() -> bool:
             reply = await cluster.client("watcher").command(
-                "admin", {"currentOp": 1, "ns": f"{DB}.c", "currentPhase": {"$exists": True}})
+                "admin", {"currentOp": 1, "ns": f"{DB}.c", "currentPhase": {"$exists": True}}
+            )
             rows.update({row["desc"]: row for row in reply["inprog"]})
             return len(rows) == 2
 
         await until(cluster, both_are_shown)
         shown = rows["CreateCollectionCoordinator"]
         wanted: Document = {
-            "type": "op", "op": "command", "ns": f"{DB}.c", "active": True, "shard": "config",
-            "currentPhase": "commit"}
+            "type": "op",
+            "op": "command",
+            "ns": f"{DB}.c",
+            "active": True,
+            "shard": "config",
+            "currentPhase": "commit",
+        }
         assert {name: shown[name] for name in wanted} == wanted
         assert shown["command"]["key"] == {"_id": 1}
         assert rows["ShardsvrParticipantBlock"]["currentPhase"] == "catalogue"

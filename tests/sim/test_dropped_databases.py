@@ -99,9 +99,7 @@ def test_a_drop_goes_on_after_a_crash(monkeypatch: pytest.MonkeyPatch, lost: str
             await asyncio.sleep(0.5)
 
         before_the_end(monkeypatch, be_there)
-        drop = asyncio.create_task(
-            cluster.client(seconds=15.0).command(DB, {"dropDatabase": 1})
-        )
+        drop = asyncio.create_task(cluster.client(seconds=15.0).command(DB, {"dropDatabase": 1}))
         await there.wait()
         node.cut_power()
         await node.start()
@@ -150,9 +148,15 @@ def test_zones_go_with_their_collection() -> None:
         shard = (await client.command("admin", {"listShards": 1}))["shards"][0]["_id"]
         await client.command("admin", {"addShardToZone": shard, "zone": "z"})
         for name in ("c", "d"):
-            await client.command("admin", {
-                "updateZoneKeyRange": f"{DB}.{name}", "min": {"_id": 0}, "max": {"_id": 9},
-                "zone": "z"})
+            await client.command(
+                "admin",
+                {
+                    "updateZoneKeyRange": f"{DB}.{name}",
+                    "min": {"_id": 0},
+                    "max": {"_id": 9},
+                    "zone": "z",
+                },
+            )
         await client.command(DB, insert(1))
         await client.command(DB, {"drop": "c"})
         rows = (await client.command("config", {"find": "tags"}))["cursor"]["firstBatch"]

@@ -27,7 +27,10 @@ def test_seed_3_an_unreachable_shard_is_worth_a_retry() -> None:
         await client.command("db", {"insert": "c", "documents": [{"_id": 1}]})
         cluster.shard.cut_power()
         body: Document = {
-            "insert": "c", "documents": [{"_id": 2}], "lsid": client.lsid, "$db": "db",
+            "insert": "c",
+            "documents": [{"_id": 2}],
+            "lsid": client.lsid,
+            "$db": "db",
         }
         plain = await client._send(body, None)
         assert "errorLabels" not in plain
@@ -48,8 +51,10 @@ def test_seed_36_a_retry_waits_for_the_first_attempt() -> None:
         building = asyncio.ensure_future(builder.command("db", index))
         await asyncio.sleep(0.1)  # the index is to be committed: writers wait
         update: Document = {
-            "update": "c", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}],
-            "lsid": client.lsid, "txnNumber": Int64(1),
+            "update": "c",
+            "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}],
+            "lsid": client.lsid,
+            "txnNumber": Int64(1),
         }
         attempts = [asyncio.ensure_future(one.command("db", update)) for one in (client, again)]
         for attempt in attempts:

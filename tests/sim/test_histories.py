@@ -32,11 +32,13 @@ FORBIDDEN = {
         {"x": ["1", "2"], "y": ["2y", "1y"]},
     ),
     "an aborted value is read (G1a)": (
-        [one("a", ("x", "1"), committed=False), one("b", ("x", ["1"]))], {"x": []},
+        [one("a", ("x", "1"), committed=False), one("b", ("x", ["1"]))],
+        {"x": []},
     ),
     "an aborted value stays (G1a)": ([one("a", ("x", "1"), committed=False)], {"x": ["1"]}),
     "the middle of one is read (G1b)": (
-        [one("a", ("x", "1"), ("x", "2")), one("b", ("x", ["1"]))], {"x": ["1", "2"]},
+        [one("a", ("x", "1"), ("x", "2")), one("b", ("x", ["1"]))],
+        {"x": ["1", "2"]},
     ),
     "each reads the other (G1c)": (
         [one("a", ("x", "1"), ("y", ["2"])), one("b", ("y", "2"), ("x", ["1"]))],
@@ -47,8 +49,12 @@ FORBIDDEN = {
         {"x": ["1"], "y": ["2"]},
     ),
     "two readers see two writers in two orders": (
-        [one("a", ("x", "1")), one("b", ("y", "2")),
-         one("c", ("x", ["1"]), ("y", [])), one("d", ("x", []), ("y", ["2"]))],
+        [
+            one("a", ("x", "1")),
+            one("b", ("y", "2")),
+            one("c", ("x", ["1"]), ("y", [])),
+            one("d", ("x", []), ("y", ["2"])),
+        ],
         {"x": ["1"], "y": ["2"]},
     ),
     "half of one is there": ([one("a", ("x", "1"), ("y", "2"), committed=None)], {"x": ["1"]}),
@@ -57,17 +63,17 @@ FORBIDDEN = {
 
 
 @pytest.mark.parametrize(("history", "lists"), FORBIDDEN.values(), ids=FORBIDDEN)
-def test_what_is_forbidden_is_found(
-    history: list[Appends], lists: dict[str, list[str]]
-) -> None:
+def test_what_is_forbidden_is_found(history: list[Appends], lists: dict[str, list[str]]) -> None:
     with pytest.raises(Violation):
         check(history, lists)
 
 
 def test_write_skew_is_allowed_and_counted() -> None:
     history = [
-        one("a", ("x", []), ("y", "1")), one("b", ("y", []), ("x", "2")),
-        one("c", ("x", ["2"]), ("y", ["1"])), one("d", ("x", "3"), committed=False),
+        one("a", ("x", []), ("y", "1")),
+        one("b", ("y", []), ("x", "2")),
+        one("c", ("x", ["2"]), ("y", ["1"])),
+        one("d", ("x", "3"), committed=False),
     ]
     assert check(history, {"x": ["2"], "y": ["1"]}) == 2
 

@@ -52,10 +52,15 @@ class Part:
         assert reply["n"] == 1, reply
 
     async def commit(self, client: SimClient | None = None) -> Document:
-        return await (client or self.client).command("admin", {
-            "commitTransaction": 1, "recoveryToken": self.token, "writeConcern": MAJORITY,
-            **self.fields,
-        })
+        return await (client or self.client).command(
+            "admin",
+            {
+                "commitTransaction": 1,
+                "recoveryToken": self.token,
+                "writeConcern": MAJORITY,
+                **self.fields,
+            },
+        )
 
 
 def add(k: int) -> Document:
@@ -73,7 +78,9 @@ async def begin(trial: Scripted) -> tuple[SimClient, SimNode, SimNode]:
 async def values(client: SimClient) -> list[int]:
     """Return how often something was added to the two items."""
     find: Document = {
-        "find": "items", "filter": {"k": {"$in": [NEAR, FAR]}}, "sort": {"k": 1},
+        "find": "items",
+        "filter": {"k": {"$in": [NEAR, FAR]}},
+        "sort": {"k": 1},
         "readConcern": {"level": "majority"},
     }
     return [row["n"] for row in await client.find_all(DB, find)]
@@ -158,13 +165,22 @@ def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> N
 
         await asyncio.sleep(3)  # in virtual time: all that follows the moves is committed
         cut_off(trial, near, "shard0")
-        hasty, *patient = await asyncio.gather(*(far.run(ask(body)) for body in (
-            {"commitTransaction": 1, **session, "writeConcern": {**MAJORITY, "wtimeout": 50}},
-            {"commitTransaction": 1, **session},
-            {"coordinateCommitTransaction": 1, **session},
-            {"_shardsvrDecideTransaction": 1, **session},
-            {"_shardsvrMayLeave": 1},
-        )))
+        hasty, *patient = await asyncio.gather(
+            *(
+                far.run(ask(body))
+                for body in (
+                    {
+                        "commitTransaction": 1,
+                        **session,
+                        "writeConcern": {**MAJORITY, "wtimeout": 50},
+                    },
+                    {"commitTransaction": 1, **session},
+                    {"coordinateCommitTransaction": 1, **session},
+                    {"_shardsvrDecideTransaction": 1, **session},
+                    {"_shardsvrMayLeave": 1},
+                )
+            )
+        )
         assert (hasty.code, hasty.extra["writeConcernError"]["code"]) == (251, 64)
         assert [error.code for error in patient] == [11602] * 4
 

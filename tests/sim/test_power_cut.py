@@ -69,7 +69,11 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
     for hash_seed in ("1", "2"):
         env = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{ROOT}/tests:{ROOT}"}
         done = subprocess.run(
-            [sys.executable, "-c", code], capture_output=True, text=True, env=env, cwd=ROOT,
+            [sys.executable, "-c", code],
+            capture_output=True,
+            text=True,
+            env=env,
+            cwd=ROOT,
             check=True,
         )
         traces.append(done.stdout)
@@ -93,8 +97,8 @@ def no_fdatasync(node: SimNode) -> None:
 
 
 def no_journal_sync(node: SimNode) -> None:
-    node.machine.disk.lies = (
-        lambda operation, path: operation == "fdatasync" and "/journal/" in path
+    node.machine.disk.lies = lambda operation, path: (
+        operation == "fdatasync" and "/journal/" in path
     )
 
 

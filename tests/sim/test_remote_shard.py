@@ -34,10 +34,12 @@ def test_many_clients_share_the_routers_connections() -> None:
     async def script(cluster: SimCluster) -> None:
         clients = [cluster.client(f"client{number}", seed=number) for number in range(20)]
         for _ in range(3):
-            await asyncio.gather(*(
-                client.write("db", {"insert": "c", "documents": [{"x": number}]})
-                for number, client in enumerate(clients)
-            ))
+            await asyncio.gather(
+                *(
+                    client.write("db", {"insert": "c", "documents": [{"x": number}]})
+                    for number, client in enumerate(clients)
+                )
+            )
         reply = await clients[0].command("db", {"count": "c"})
         assert reply["n"] == 60
         assert cluster.shard.node is not None
@@ -89,9 +91,9 @@ def test_a_server_that_takes_its_time_is_waited_for() -> None:
         await client.command("db", {"insert": "c", "documents": [{"_id": 1}]})
         reply = await client.command("db", {"find": "c", "tailable": True, "awaitData": True})
         begin = cluster.loop.time()
-        await client.command("db", {
-            "getMore": reply["cursor"]["id"], "collection": "c", "maxTimeMS": 40_000,
-        })
+        await client.command(
+            "db", {"getMore": reply["cursor"]["id"], "collection": "c", "maxTimeMS": 40_000}
+        )
         assert cluster.loop.time() - begin > 30
 
     play(script)

@@ -44,8 +44,10 @@ def test_a_set_has_three_or_five_members() -> None:
 
 def test_answers_in_order_are_linearizable() -> None:
     history = [
-        Operation("write", 1, None, 0, 2), Operation("read", None, None, 1, 3),
-        Operation("read", 1, None, 4, 5), Operation("cas", 2, 1, 5, 7),
+        Operation("write", 1, None, 0, 2),
+        Operation("read", None, None, 1, 3),
+        Operation("read", 1, None, 4, 5),
+        Operation("cas", 2, 1, 5, 7),
         Operation("read", 2, None, 6, 8),
     ]
     assert is_linearizable(history)
@@ -58,8 +60,10 @@ def test_a_stale_read_is_not_linearizable() -> None:
 
 def test_a_value_that_comes_back_is_not_linearizable() -> None:
     history = [
-        Operation("write", 1, None, 0, 1), Operation("write", 2, None, 2, 3),
-        Operation("read", 2, None, 4, 5), Operation("read", 1, None, 6, 7),
+        Operation("write", 1, None, 0, 1),
+        Operation("write", 2, None, 2, 3),
+        Operation("read", 2, None, 4, 5),
+        Operation("read", 1, None, 6, 7),
     ]
     assert not is_linearizable(history)
 
@@ -67,9 +71,9 @@ def test_a_value_that_comes_back_is_not_linearizable() -> None:
 def test_an_unanswered_write_may_take_effect_late_or_never() -> None:
     unanswered = Operation("write", 1, None, 0)
     assert is_linearizable([unanswered, Operation("read", None, None, 5, 6)])
-    assert is_linearizable([
-        unanswered, Operation("read", None, None, 1, 2), Operation("read", 1, None, 5, 6),
-    ])
-    assert not is_linearizable([
-        unanswered, Operation("read", 1, None, 1, 2), Operation("read", None, None, 5, 6),
-    ])
+    assert is_linearizable(
+        [unanswered, Operation("read", None, None, 1, 2), Operation("read", 1, None, 5, 6)]
+    )
+    assert not is_linearizable(
+        [unanswered, Operation("read", 1, None, 1, 2), Operation("read", None, None, 5, 6)]
+    )

@@ -90,8 +90,12 @@ def without_recovery(patch: pytest.MonkeyPatch) -> None:
 
 
 PLANTS = [
-    without_versions, without_guard, without_waiting_for_readers, without_catching_up,
-    with_a_fence_that_says_aborted, without_recovery,
+    without_versions,
+    without_guard,
+    without_waiting_for_readers,
+    without_catching_up,
+    with_a_fence_that_says_aborted,
+    without_recovery,
 ]
 
 

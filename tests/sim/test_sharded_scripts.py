@@ -118,8 +118,10 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
     async def replace(trial: Scripted, name: str) -> None:
         first, *others = [f"{node.name}:{PORT}" for node in trial.groups[name]]
         for number, host in enumerate(others, 1):
-            await trial.change_members(name, lambda rows, number=number, host=host: (
-                rows.append({"_id": number, "host": host})))  # type: ignore[misc]
+            await trial.change_members(
+                name,
+                lambda rows, number=number, host=host: rows.append({"_id": number, "host": host}),
+            )  # type: ignore[misc]
 
         async def handed_over() -> bool:
             leader = await trial.leader_of(name)
@@ -145,7 +147,8 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
             rows = (await router.command("config", {"find": "shards"}))["cursor"]["firstBatch"]
             leader = await trial.leader_of("shard1")
             return rows[1]["host"] == wanted and leader.member.config_host == (
-                f"config/config-1:{PORT},config-2:{PORT}")
+                f"config/config-1:{PORT},config-2:{PORT}"
+            )
 
         await trial.until("the hosts are written down", is_written_down)
         for name in ("shard1", CONFIG):
@@ -158,7 +161,8 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
         moves: Document = {"moveChunk": f"{DB}.items", "find": {"k": 1}, "to": wanted}
         await trial.until("a chunk moves", lambda: client.command("admin", moves))
         assert (await client.command(DB, {"count": "items", "query": {"k": {"$gte": 0}}}))["n"] == (
-            ITEMS)
+            ITEMS
+        )
         found = await client.command("admin", {"getShardMap": 1})
         assert found["map"]["shard1"] == wanted
         assert found["map"]["config"] == f"config/config-1:{PORT},config-2:{PORT}"
@@ -203,9 +207,7 @@ def test_what_a_shard_was_given_moves_on_though_it_does_not_know(
     run(script)
 
 
-def test_a_recipient_that_was_not_told_the_end_asks_for_it(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_recipient_that_was_not_told_the_end_asks_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """It used to refuse what came next for 15 seconds; and an outcome may be forgotten."""
 
     async def tell_nobody(*_: Any, **__: Any) -> None:
@@ -233,7 +235,8 @@ def test_a_recipient_that_was_not_told_the_end_asks_for_it(
 
         await trial.until("the end is known", is_known)
         assert (await client.command(DB, {"count": "items", "query": {"k": {"$gte": 0}}}))["n"] == (
-            ITEMS)
+            ITEMS
+        )
 
     run(script)
 
@@ -253,8 +256,9 @@ def test_a_cursor_on_a_secondary_ends_before_what_it_shows_is_deleted(how: Docum
         async def go_on(cursor: Any, seen: list[Any], batches: int = 1000) -> list[Any]:
             while cursor and batches:
                 batches -= 1
-                reply = await client.command(DB, {
-                    "getMore": cursor, "collection": "items", "batchSize": 3})
+                reply = await client.command(
+                    DB, {"getMore": cursor, "collection": "items", "batchSize": 3}
+                )
                 seen += [row["k"] for row in reply["cursor"]["nextBatch"]]
                 cursor = reply["cursor"]["id"]
             return sorted(seen)
@@ -310,8 +314,9 @@ def test_shards_and_config_servers_that_are_away() -> None:
             trial.fabric.cut(router, name)
         await fails(DB, {"find": "items", "filter": {"k": 1}}, 50, 133)
         await fails(DB, {"count": "items"}, 50, 133)
-        await fails(DB, {"update": "items", "updates": [
-            {"q": {"k": 1}, "u": {"$inc": {"n": 1}}}]}, 50, 133)
+        await fails(
+            DB, {"update": "items", "updates": [{"q": {"k": 1}, "u": {"$inc": {"n": 1}}}]}, 50, 133
+        )
         near = list(range(ITEMS // 2, ITEMS))
         more: Document = {"getMore": opened["id"], "collection": "items"}
         rest = (await client.command(DB, more))["cursor"]
@@ -325,8 +330,10 @@ def test_shards_and_config_servers_that_are_away() -> None:
         found = (await client.command(DB, {**find, "filter": {"k": 1}}))["cursor"]
         assert (found["partialResultsReturned"], found["firstBatch"]) == (True, [])
         trial.fabric.heal()
-        await trial.until("the shard is back", lambda: client.command(
-            DB, {"find": "items", "filter": {"k": 1}, "maxTimeMS": 1000}))
+        await trial.until(
+            "the shard is back",
+            lambda: client.command(DB, {"find": "items", "filter": {"k": 1}, "maxTimeMS": 1000}),
+        )
 
         assert (await client.command(DB, {"count": "plain"}))["n"] == 0  # its shard knows it now
         for node in trial.groups[CONFIG][:2]:
@@ -336,7 +343,9 @@ def test_shards_and_config_servers_that_are_away() -> None:
         assert (await client.command(DB, {"update": "items", "updates": [everyone]}))["n"] == ITEMS
         await fails("admin", {**move, "to": "shard0"}, 50, 133)
         assert sorted((await client.command("admin", {"getShardMap": 1}))["map"]) == [
-            CONFIG, *trial.shards]
+            CONFIG,
+            *trial.shards,
+        ]
         await fails("admin", {"shardCollection": f"{DB}.other", "key": {"_id": 1}}, 50, 133)
         await fails("fresh", {"create": "c"}, 50, 133)
         # Where things are a secondary can say, too; not that a database is not there.
@@ -363,8 +372,11 @@ def test_nothing_is_given_to_a_shard_that_was_taken_out_meanwhile(
         client = trial.router_client().inner
         module = "move_primary" if change == "movePrimary" else "shard_collection"
         monkeypatch.setattr(f"psdb_configsvr.{module}.check_not_fenced", take_out)
-        command: Document = {"movePrimary": DB, "to": "shard1"} if change == "movePrimary" else {
-            "shardCollection": f"{DB}.fresh", "key": {"_id": "hashed"}}
+        command: Document = (
+            {"movePrimary": DB, "to": "shard1"}
+            if change == "movePrimary"
+            else {"shardCollection": f"{DB}.fresh", "key": {"_id": "hashed"}}
+        )
         with pytest.raises(MongoError) as caught:
             await client.command("admin", command)
         assert caught.value.code == 70
@@ -400,8 +412,11 @@ def test_who_steps_down_before_it_serves_ends_what_it_took_up(
         old.cut_power()
 
         def drivers() -> list[SimNode]:
-            return [one for one in trial.groups[CONFIG]
-                    if one.is_on and one.member.sharding.service.running]
+            return [
+                one
+                for one in trial.groups[CONFIG]
+                if one.is_on and one.member.sharding.service.running
+            ]
 
         async def is_taken_up() -> bool:
             return bool(drivers())

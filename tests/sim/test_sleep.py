@@ -21,8 +21,10 @@ def _sleep(nodes: list[SimNode]) -> None:
 
 def _count(client_lsid: Document) -> Document:
     return {
-        "update": "c", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}],
-        "lsid": client_lsid, "txnNumber": Int64(1),
+        "update": "c",
+        "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}],
+        "lsid": client_lsid,
+        "txnNumber": Int64(1),
     }
 
 

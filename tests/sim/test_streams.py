@@ -50,9 +50,7 @@ def with_what_is_moved(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(events, "_MOVES", ())
 
 
-PLANTS = [
-    without_waiting_for_decisions, without_waiting_for_other_shards, with_what_is_moved,
-]
+PLANTS = [without_waiting_for_decisions, without_waiting_for_other_shards, with_what_is_moved]
 
 
 @pytest.mark.soak

@@ -69,7 +69,9 @@ def test_commands_are_told_apart() -> None:
             ("d", "delete", two),
         ]
         assert found["d.few"] == [
-            ("i", "insert", "o", None), ("i", "insert", "o", None), ("d", "capped", one),
+            ("i", "insert", "o", None),
+            ("i", "insert", "o", None),
+            ("d", "capped", one),
         ]
         assert found["d.old"] == [("i", "insert", "o", None), ("d", "ttl", one)]
 
@@ -94,7 +96,9 @@ def test_a_migration_is_told_from_what_users_do() -> None:
         move = {"moveChunk": "d.c", "find": {"k": 5}, "to": there.name, "_waitForDelete": True}
         await client.command("admin", move)
         assert said(here)["d.c"] == [
-            ("i", "insert", "o", key), ("u", "update", "diff", key), ("d", "rangeDeletion", key),
+            ("i", "insert", "o", key),
+            ("u", "update", "diff", key),
+            ("d", "rangeDeletion", key),
         ]
         assert said(there)["d.c"] == [("i", "migration", "o", key)]
 

@@ -1,6 +1,6 @@
 """Run seeds of transactions on a replica set by hand, as `replica_replay` does its own.
 
-    PYTHONPATH=tests python -m sim.transaction_replay --seed 25 --log
+PYTHONPATH=tests python -m sim.transaction_replay --seed 25 --log
 """
 
 from __future__ import annotations
@@ -15,8 +15,7 @@ from sim.transaction_workload import TransactionScenario
 def main(arguments: list[str]) -> int:
     """Run what the command line asks for; 1 when a seed failed."""
     return by_hand.main(
-        arguments, about=__doc__, make=TransactionScenario, row=row, totals=totals_of,
-        seconds=30.0,
+        arguments, about=__doc__, make=TransactionScenario, row=row, totals=totals_of, seconds=30.0
     )
 
 

@@ -107,7 +107,9 @@ class Transfers(Worker):
     def part(self, body: Document) -> Document:
         """Make a command a part of the transaction."""
         return {
-            **body, "lsid": self.client.lsid, "txnNumber": Int64(self.txn_number),
+            **body,
+            "lsid": self.client.lsid,
+            "txnNumber": Int64(self.txn_number),
             "autocommit": False,
         }
 

@@ -23,7 +23,9 @@ OPERATIONS_FAST = 800
 DISK_FAILED = {int(Code.LOG_WRITE_FAILED), int(Code.OUT_OF_DISK_SPACE)}
 """Errors of a server whose disk failed, until it is started again."""
 TRANSIENT = DISK_FAILED | {
-    int(Code.HOST_UNREACHABLE), int(Code.NETWORK_TIMEOUT), int(Code.SHUTDOWN_IN_PROGRESS),
+    int(Code.HOST_UNREACHABLE),
+    int(Code.NETWORK_TIMEOUT),
+    int(Code.SHUTDOWN_IN_PROGRESS),
     int(Code.INTERRUPTED_AT_SHUTDOWN),
 }
 """Errors after which nobody knows whether the write was carried out."""
@@ -220,7 +222,8 @@ class Inserter(Worker):
 
     async def check(self, state: State) -> None:
         there = {
-            key: document for key, document in state.get("docs", {}).items()
+            key: document
+            for key, document in state.get("docs", {}).items()
             if document["w"] == self.name
         }
         lost = [key for key in self.acknowledged if key not in there]
@@ -276,7 +279,10 @@ class Counter(Worker):
 
     async def find_and_modify(self, counter: str, change: Document, by: str) -> None:
         body: Document = {
-            "findAndModify": "counters", "query": {"_id": counter}, "update": change, "new": True,
+            "findAndModify": "counters",
+            "query": {"_id": counter},
+            "update": change,
+            "new": True,
         }
         reply = await self.session.attempt(self.client.write(DB, body))
         expect(reply is not None, f"{self.name}: a retried findAndModify is unknown")
@@ -285,8 +291,10 @@ class Counter(Worker):
         expect(value is not None, f"{self.name}: {counter} was not found")
         expect(value["by"][-1] == by, f"{self.name}: {by} answered with another's {value}")
         given = self.answers.setdefault(counter, {})
-        expect(value["n"] not in given, f"{counter} was {value['n']} for {by} and "
-               f"{given.get(value['n'])}")
+        expect(
+            value["n"] not in given,
+            f"{counter} was {value['n']} for {by} and {given.get(value['n'])}",
+        )
         given[value["n"]] = by
 
     async def check(self, state: State) -> None:
@@ -459,7 +467,9 @@ class Reader(Worker):
         counter = f"counter-{self.rng.randrange(self.counters)}"
         level = self.rng.choice(["majority", "linearizable"])
         body: Document = {
-            "find": "counters", "filter": {"_id": counter}, "readConcern": {"level": level},
+            "find": "counters",
+            "filter": {"_id": counter},
+            "readConcern": {"level": level},
         }
         reply = await self.session.attempt(self.client.command(DB, body))
         if reply is None:
@@ -534,5 +544,7 @@ class Indexer(Worker):
             else:
                 everything_here = everything
             found = sorted(row["_id"] for row in await self.client.find_all(DB, find))
-            expect(found == everything_here, f"by {name} there are {len(found)} documents, "
-                   f"not {len(everything_here)}")
+            expect(
+                found == everything_here,
+                f"by {name} there are {len(found)} documents, not {len(everything_here)}",
+            )

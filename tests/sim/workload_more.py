@@ -69,9 +69,9 @@ class Namer(Worker):
         return f"{self.name}-{generation}-a", f"{self.name}-{generation}-b"
 
     async def check(self, state: State) -> None:
-        reply = await self.sure({"listCollections": 1, "nameOnly": True, "cursor": {
-            "batchSize": 10_000,
-        }})
+        reply = await self.sure(
+            {"listCollections": 1, "nameOnly": True, "cursor": {"batchSize": 10_000}}
+        )
         there = {row["name"]: True for row in reply["cursor"]["firstBatch"]}
         for generation, (sure, tried) in enumerate(self.stages):
             one, other = self.names(generation)
@@ -125,4 +125,3 @@ class Bulk(Worker):
         last = self.round - 1
         wanted = {key: 11 if key < last else 1 for key in (last - 1, last) if key >= 0}
         expect(there == wanted, f"bulk holds {there}, not {wanted}")
-

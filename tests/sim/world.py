@@ -118,6 +118,11 @@ class SimMachine:
         network = self.fabric.network(self.name)
         nonces = random.Random(f"secrets of {self.name}, life {self.starts}")
         return World(
-            self.clock, numbers, self.disk, network, self.log.logger, secrets=nonces.randbytes,
+            self.clock,
+            numbers,
+            self.disk,
+            network,
+            self.log.logger,
+            secrets=nonces.randbytes,
             cluster_keys=self.keys,
         )

@@ -31,8 +31,10 @@ class Browser:
 
     def __init__(self) -> None:
         self._process = subprocess.Popen(
-            ["node", str(ROOT / "tests/support/browser.mjs"), chromium()], text=True,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            ["node", str(ROOT / "tests/support/browser.mjs"), chromium()],
+            text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
         )
 
     def does(self, code: str, value: Any = None) -> Any:

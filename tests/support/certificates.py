@@ -28,7 +28,10 @@ class Authority:
     def issue(self, name: str, *, unit: str) -> str:
         """Make a certificate with its key in one file; return its path."""
         made = self.authority.issue_cert(
-            "localhost", "127.0.0.1", common_name=name, organization_name="psdb tests",
+            "localhost",
+            "127.0.0.1",
+            common_name=name,
+            organization_name="psdb tests",
             organization_unit_name=unit,
         )
         path = self.folder / f"{name}.pem"

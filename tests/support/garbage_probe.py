@@ -43,7 +43,9 @@ def _came_from(error: BaseException) -> str:
 def _text_bytes(found: list[Any]) -> int:
     """Return the bytes of long strings that these objects refer to, each counted once."""
     texts = {
-        id(one): len(one) for thing in found for one in gc.get_referents(thing)
+        id(one): len(one)
+        for thing in found
+        for one in gc.get_referents(thing)
         if isinstance(one, bytes | str | bytearray) and len(one) > 4096
     }
     return sum(texts.values())
@@ -88,9 +90,7 @@ def report() -> dict[str, Any]:
     gc.collect()
     gc.set_debug(0)
     found, gc.garbage[:] = list(gc.garbage), []
-    frames = [
-        _place(one.f_code, one.f_lineno or 0) for one in found if isinstance(one, FrameType)
-    ]
+    frames = [_place(one.f_code, one.f_lineno or 0) for one in found if isinstance(one, FrameType)]
     told = {
         "objects": len(found),
         "text_bytes": _text_bytes(found),

@@ -35,6 +35,14 @@ def make_environment(folder: Path, *what: str | Path) -> Path:
     run(sys.executable, "-m", "venv", "--without-pip", folder)
     own = sysconfig.get_path("purelib", vars={"base": str(folder)})
     Path(own, "shared.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
-    pip("--python", folder, "install", "--ignore-installed", "--no-deps", "--no-build-isolation",
-        "--no-index", *what)
+    pip(
+        "--python",
+        folder,
+        "install",
+        "--ignore-installed",
+        "--no-deps",
+        "--no-build-isolation",
+        "--no-index",
+        *what,
+    )
     return folder

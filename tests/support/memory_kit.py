@@ -85,6 +85,7 @@ class Visitors:
 
     def round(self, size: int) -> None:
         """Have each client visit once; a checkpoint follows."""
+
         def one(number: int) -> None:
             visit(self._clients[number], size, f"memory{number}")
 

@@ -22,8 +22,12 @@ def other_engine(program, folder):
     address = f"127.0.0.1:{port}"
     flags = {
         "ferretdb": [
-            "--handler=sqlite", f"--sqlite-url=file:{folder}/", f"--listen-addr={address}",
-            f"--state-dir={folder}", "--telemetry=disable", "--debug-addr=-",
+            "--handler=sqlite",
+            f"--sqlite-url=file:{folder}/",
+            f"--listen-addr={address}",
+            f"--state-dir={folder}",
+            "--telemetry=disable",
+            "--debug-addr=-",
         ],
         "mongod": ["--replSet=other", f"--dbpath={folder}", f"--port={port}"],
     }[program]

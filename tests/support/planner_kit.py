@@ -78,23 +78,29 @@ class Kit:
         self.collection.take_out(record, order.key(document.get("_id", MISSING)), 0)
 
     def plan(
-        self, query: Document, *, sort: Document | None = None,
-        projection: Document | None = None, env: Env = ENV,
-        context: CompileContext = DEFAULT_CONTEXT, **options: Any,
+        self,
+        query: Document,
+        *,
+        sort: Document | None = None,
+        projection: Document | None = None,
+        env: Env = ENV,
+        context: CompileContext = DEFAULT_CONTEXT,
+        **options: Any,
     ) -> Plan:
         chosen = compile_filter(query, context)
-        return plan_query(Query(
-            self.collection,
-            chosen,
-            env,
-            sort=None if sort is None else compile_sort(sort, context),
-            collation=context.collation,
-            projection=(
-                None if projection is None
-                else compile_projection(projection, context, chosen)
-            ),
-            **options,
-        ))
+        return plan_query(
+            Query(
+                self.collection,
+                chosen,
+                env,
+                sort=None if sort is None else compile_sort(sort, context),
+                collation=context.collation,
+                projection=(
+                    None if projection is None else compile_projection(projection, context, chosen)
+                ),
+                **options,
+            )
+        )
 
     def find(self, query: Document, *, batch: int = 7, **options: Any) -> list[Document]:
         return run(self.plan(query, **options), batch)

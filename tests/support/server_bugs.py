@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 _BUG = re.compile(
-    rb'.*"id":(?:20883|23000),.*|(?:Task exception was never retrieved|Traceback \(most recent).*',
+    rb'.*"id":(?:20883|23000),.*|(?:Task exception was never retrieved|Traceback \(most recent).*'
 )
 """Lines about a handler's bug, and what Python writes of tasks that end with an error."""
 _SHOWN_BYTES = 4000

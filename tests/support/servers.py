@@ -114,8 +114,12 @@ class Server:
                 limited = f'ulimit -n {self.open_files_max} && exec "$@"'
                 command = ["sh", "-c", limited, "sh", *command]
             self.process = subprocess.Popen(
-                command, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
-                cwd=self.tree, env=os.environ | {"PYTHONUNBUFFERED": "1"},
+                command,
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                cwd=self.tree,
+                env=os.environ | {"PYTHONUNBUFFERED": "1"},
             )
             LOGS.watch(self.log_path, lambda: self.process.poll() is None)
         self.port = self._wait_for_port(offset)
@@ -168,7 +172,9 @@ class Server:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
         if self.process is not None and self.process.poll() is None:

@@ -251,9 +251,7 @@ class SimDisk:
         """Return a disk with all that was written, synced or not (a process killed)."""
         return self._image(self._names, lambda inode: _Inode(bytes(inode.data)))
 
-    def _image(
-        self, names: dict[str, _Inode | None], make: Callable[[_Inode], _Inode]
-    ) -> SimDisk:
+    def _image(self, names: dict[str, _Inode | None], make: Callable[[_Inode], _Inode]) -> SimDisk:
         image = SimDisk(self._random.getrandbits(32))
         for path in sorted(names):
             inode = names[path]
@@ -419,9 +417,7 @@ class SimDisk:
         else:
             self._done(loop, thread, tell)
 
-    def _done(
-        self, loop: asyncio.AbstractEventLoop, thread: str, tell: Callable[[], None]
-    ) -> None:
+    def _done(self, loop: asyncio.AbstractEventLoop, thread: str, tell: Callable[[], None]) -> None:
         if self._syncing.pop(thread, False) and self.dead:
             return
         tell()

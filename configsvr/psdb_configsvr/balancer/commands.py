@@ -56,8 +56,10 @@ async def status(request: Request) -> Reply:
     setting = store.find(member_of(request), "settings", "balancer") or {}
     off = setting.get("stopped") or setting.get("mode") == "off"
     return {
-        "mode": "off" if off else "full", "inBalancerRound": balancer.in_round,
-        "numBalancerRounds": Int64(balancer.rounds), "term": Int64(1),
+        "mode": "off" if off else "full",
+        "inBalancerRound": balancer.in_round,
+        "numBalancerRounds": Int64(balancer.rounds),
+        "term": Int64(1),
     }
 
 
@@ -73,9 +75,7 @@ async def collection_status(request: Request) -> Reply:
     reply: Document = {"chunkSize": size / 2**20, "balancerCompliant": True}
     for name, rule in RULES.items():
         if rule(placed, by_name, sizes, set()) is not None:
-            reply |= {
-                "balancerCompliant": False, "firstComplianceViolation": name, "details": {},
-            }
+            reply |= {"balancerCompliant": False, "firstComplianceViolation": name, "details": {}}
             break
     return reply
 
@@ -85,13 +85,13 @@ async def configure(request: Request) -> Reply:
     member, args, ns = member_of(request), request.args, str(request.target)
     split_namespace(ns)
     if args.get("defragmentCollection"):
-        raise MongoError(
-            Code.NOT_IMPLEMENTED, "defragmentCollection is not supported by PSDB yet"
-        )
+        raise MongoError(Code.NOT_IMPLEMENTED, "defragmentCollection is not supported by PSDB yet")
     size = args.get("chunkSize")
     if size is not None and not 0 <= size <= 1024:
-        raise MongoError(Code.INVALID_OPTIONS, "invalid value for chunkSize: it must be between "
-                         "1 and 1024 (megabytes)")
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            "invalid value for chunkSize: it must be between 1 and 1024 (megabytes)",
+        )
     await store.ready(member, "collections")
     row = store.find(member, "collections", ns)
     if row is None:
@@ -127,30 +127,56 @@ async def allow_migrations(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "balancerCollectionStatus", collection_status, target="string", admin_only=True,
+        "balancerCollectionStatus",
+        collection_status,
+        target="string",
+        admin_only=True,
         help="Whether a collection is balanced.",
     ),
     Command(
-        "balancerStart", start, (Field("maxTimeMS", "any"),), target="any", admin_only=True,
-        writes=True, write_concern=True, help="Switch the balancer on.",
+        "balancerStart",
+        start,
+        (Field("maxTimeMS", "any"),),
+        target="any",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Switch the balancer on.",
     ),
     Command("balancerStatus", status, target="any", admin_only=True, help="What it does."),
     Command(
-        "balancerStop", stop, (Field("maxTimeMS", "any"),), target="any", admin_only=True,
-        writes=True, write_concern=True, help="Switch the balancer off.",
+        "balancerStop",
+        stop,
+        (Field("maxTimeMS", "any"),),
+        target="any",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Switch the balancer off.",
     ),
     Command(
-        "configureCollectionBalancing", configure,
+        "configureCollectionBalancing",
+        configure,
         (
-            Field("chunkSize", "number"), Field("defragmentCollection", "bool"),
-            Field("enableAutoMerger", "bool"), Field("enableBalancing", "bool"),
+            Field("chunkSize", "number"),
+            Field("defragmentCollection", "bool"),
+            Field("enableAutoMerger", "bool"),
+            Field("enableBalancing", "bool"),
         ),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Settings of the balancer for a collection.",
     ),
     Command(
-        "setAllowMigrations", allow_migrations, (Field("allowMigrations", "bool", required=True),),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        "setAllowMigrations",
+        allow_migrations,
+        (Field("allowMigrations", "bool", required=True),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Whether chunks of a collection may move.",
     ),
 )

@@ -76,11 +76,13 @@ class Balancer:
         planned: list[Move] = []
         busy: set[str] = set()
         collections = [  # some may have changed meanwhile
-            row for row in store.documents(member, "collections")
+            row
+            for row in store.documents(member, "collections")
             if chunks.is_sharded(row) and store.find(member, store.COORDINATORS, row["_id"]) is None
         ]
         self._placed = {
-            row["_id"]: self._placed[row["_id"]] for row in collections
+            row["_id"]: self._placed[row["_id"]]
+            for row in collections
             if row["_id"] in self._placed
         }
         for row in collections:
@@ -116,8 +118,12 @@ class Balancer:
             )
         except MongoError as error:
             member.sharding.log.warning(
-                21872, "Migration failed",
-                namespace=ns, **{"from": donor}, to=recipient, error=str(error),
+                21872,
+                "Migration failed",
+                namespace=ns,
+                **{"from": donor},
+                to=recipient,
+                error=str(error),
             )
             if error.code == Code.CHUNK_TOO_BIG:
                 await _mark_jumbo(member, ns, chunk)
@@ -159,9 +165,19 @@ async def _mark_jumbo(member: Member, ns: str, chunk: Document) -> None:
         current = store.find(member, "chunks", chunk["_id"])
         if current is not None:
             version = chunks.map_of(member, ns).version
-            store.write(member, [("chunks", {
-                **current, "jumbo": True, "lastmod": Timestamp(version.time, version.inc + 1),
-            })])
+            store.write(
+                member,
+                [
+                    (
+                        "chunks",
+                        {
+                            **current,
+                            "jumbo": True,
+                            "lastmod": Timestamp(version.time, version.inc + 1),
+                        },
+                    )
+                ],
+            )
 
 
 async def owned_sizes(member: Member) -> dict[str, dict[str, int]]:

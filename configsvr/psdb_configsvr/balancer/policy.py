@@ -34,9 +34,7 @@ class Placement:
         )
 
 
-def _emptiest(
-    names: list[str], sizes: dict[str, int], busy: set[str]
-) -> str | None:
+def _emptiest(names: list[str], sizes: dict[str, int], busy: set[str]) -> str | None:
     free = [name for name in names if name not in busy]
     return min(free, key=lambda name: (sizes.get(name, 0), name), default=None)
 
@@ -44,14 +42,14 @@ def _emptiest(
 def _may_hold(by_name: dict[str, Document], zone: str | None) -> list[str]:
     """Return the shards that may hold a chunk of a zone (None: of no zone)."""
     return [
-        name for name, row in by_name.items()
+        name
+        for name, row in by_name.items()
         if not row.get("draining") and (zone is None or zone in row.get("tags", []))
     ]
 
 
 def off_draining(
-    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int],
-    busy: set[str],
+    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
     """Empty a shard that is being removed."""
     for chunk in placed.chunks:
@@ -66,8 +64,7 @@ def off_draining(
 
 
 def into_zone(
-    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int],
-    busy: set[str],
+    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
     """Take a chunk to a shard of its zone."""
     if not placed.zones.rows:
@@ -84,8 +81,7 @@ def into_zone(
 
 
 def even_out(
-    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int],
-    busy: set[str],
+    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
     """Move from the fullest shard to the emptiest, within each zone by itself."""
     limit = _TOO_UNEVEN * placed.found.chunk_bytes
@@ -96,10 +92,10 @@ def even_out(
         names = _may_hold(by_name, zone)
         target = _emptiest(names, sizes, busy)
         donors = [
-            name for name in names
-            if name not in busy and any(
-                chunk["shard"] == name and not chunk.get("jumbo") for chunk in parts
-            )
+            name
+            for name in names
+            if name not in busy
+            and any(chunk["shard"] == name and not chunk.get("jumbo") for chunk in parts)
         ]
         donor = max(donors, key=lambda name: (sizes.get(name, 0), name), default=None)
         if donor is None or target is None or donor == target:
@@ -114,14 +110,15 @@ def even_out(
 
 Rule: TypeAlias = Callable[[Placement, dict[str, Document], dict[str, int], set[str]], Move | None]
 RULES: Final[dict[str, Rule]] = {
-    "draining": off_draining, "zoneViolation": into_zone, "chunksImbalance": even_out,
+    "draining": off_draining,
+    "zoneViolation": into_zone,
+    "chunksImbalance": even_out,
 }
 """By the violation that `balancerCollectionStatus` names."""
 
 
 def plan(
-    placed: Placement, shards: list[Document], sizes: dict[str, int],
-    busy: set[str],
+    placed: Placement, shards: list[Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
     """Choose the next move of a collection, None when it is balanced."""
     by_name = {row["_id"]: row for row in shards}

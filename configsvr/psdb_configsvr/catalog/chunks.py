@@ -72,8 +72,12 @@ class Map:
     def shard_version(self, shard: str) -> Timestamp:
         """Return the highest version of a shard's chunks, (0, 0) for a shard without."""
         newest = store.ordered(
-            self.member, "chunks", "uuid_1_shard_1_lastmod_1", [self.uuid, shard],
-            reverse=True, limit=1,
+            self.member,
+            "chunks",
+            "uuid_1_shard_1_lastmod_1",
+            [self.uuid, shard],
+            reverse=True,
+            limit=1,
         )
         return newest[0]["lastmod"] if newest else Timestamp(0, 0)
 
@@ -120,7 +124,12 @@ class Map:
         )
 
     def _ordered(
-        self, index: str, low: Any = None, high: Any = None, *, reverse: bool = False,
+        self,
+        index: str,
+        low: Any = None,
+        high: Any = None,
+        *,
+        reverse: bool = False,
         limit: int = 10_000_000,
     ) -> list[Document]:
         return store.ordered(
@@ -142,16 +151,23 @@ class Map:
 
         `changed` are ranges that it has or has not now; all else is as it was.
         """
-        return {**self._ownership(shard), "changed": [
-            {"min": chunk["min"], "max": chunk["max"], "owned": chunk["shard"] == shard}
-            for chunk in self.since(version)
-        ]}
+        return {
+            **self._ownership(shard),
+            "changed": [
+                {"min": chunk["min"], "max": chunk["max"], "owned": chunk["shard"] == shard}
+                for chunk in self.since(version)
+            ],
+        }
 
     def _ownership(self, shard: str) -> Document:
         return {
-            "_id": self.ns, "uuid": self.row["uuid"], "epoch": self.row["lastmodEpoch"],
-            "timestamp": self.row["timestamp"], "key": self.row["key"],
-            "unique": self.row["unique"], "version": self.shard_version(shard),
+            "_id": self.ns,
+            "uuid": self.row["uuid"],
+            "epoch": self.row["lastmodEpoch"],
+            "timestamp": self.row["timestamp"],
+            "key": self.row["key"],
+            "unique": self.row["unique"],
+            "version": self.shard_version(shard),
             "collectionVersion": self.version,
         } | ({} if is_sharded(self.row) else {"unsplittable": True})
 
@@ -173,7 +189,8 @@ def new_epoch(member: Member) -> Document:
     """Return the fields of a collection's row that make all earlier versions stale."""
     return {
         "lastmodEpoch": member.world.random.object_id(),
-        "lastmod": DatetimeMS(member.world.clock.now_ms()), "timestamp": member.clock.tick(),
+        "lastmod": DatetimeMS(member.world.clock.now_ms()),
+        "timestamp": member.clock.tick(),
     }
 
 
@@ -196,13 +213,23 @@ def check_may_migrate(row: Document) -> None:
 
 
 def make_chunk(
-    member: Member, uuid: Binary, low: Document, high: Document, shard: str, version: Timestamp,
+    member: Member,
+    uuid: Binary,
+    low: Document,
+    high: Document,
+    shard: str,
+    version: Timestamp,
     since: Timestamp,
 ) -> Document:
     """Make a chunk's document."""
     return {
-        "_id": member.world.random.object_id(), "lastmod": version, "uuid": uuid,
-        "min": low, "max": high, "shard": shard, "onCurrentShardSince": since,
+        "_id": member.world.random.object_id(),
+        "lastmod": version,
+        "uuid": uuid,
+        "min": low,
+        "max": high,
+        "shard": shard,
+        "onCurrentShardSince": since,
         "history": [{"validAfter": since, "shard": shard}],
     }
 
@@ -219,7 +246,9 @@ def split(member: Member, found: Map, chunk: Document, points: list[Document]) -
         minor += 1
         part: Document = {
             **{name: value for name, value in chunk.items() if name != "jumbo"},
-            "min": low, "max": high, "lastmod": Timestamp(major, minor),
+            "min": low,
+            "max": high,
+            "lastmod": Timestamp(major, minor),
         }
         if at:
             part["_id"] = member.world.random.object_id()
@@ -233,7 +262,8 @@ def merge(member: Member, found: Map, parts: list[Document]) -> None:
     since = max(part.get("onCurrentShardSince", Timestamp(0, 0)) for part in parts)
     whole: Document = {
         **{name: value for name, value in parts[0].items() if name != "jumbo"},
-        "max": parts[-1]["max"], "lastmod": Timestamp(version.time, version.inc + 1),
+        "max": parts[-1]["max"],
+        "lastmod": Timestamp(version.time, version.inc + 1),
         "onCurrentShardSince": since,
         "history": [{"validAfter": since, "shard": parts[0]["shard"]}],
     }
@@ -241,8 +271,7 @@ def merge(member: Member, found: Map, parts: list[Document]) -> None:
 
 
 def hand_over(
-    member: Member, found: Map, bounds: Document, donor: str, recipient: str,
-    more: store.Changes,
+    member: Member, found: Map, bounds: Document, donor: str, recipient: str, more: store.Changes
 ) -> None:
     """Give a range of a chunk to another shard, with `more` in the same entry.
 
@@ -261,8 +290,11 @@ def hand_over(
     history = [{"validAfter": since, "shard": recipient}, *chunk.get("history", [])]
     moved: Document = {
         **{name: value for name, value in chunk.items() if name != "jumbo"},
-        "min": bounds["min"], "max": bounds["max"], "shard": recipient,
-        "lastmod": Timestamp(major, 0), "onCurrentShardSince": since,
+        "min": bounds["min"],
+        "max": bounds["max"],
+        "shard": recipient,
+        "lastmod": Timestamp(major, 0),
+        "onCurrentShardSince": since,
         "history": history[:_HISTORY_MAX],
     }
     rest = _left_over(member, found, chunk, bounds, major)
@@ -280,10 +312,15 @@ def _left_over(
     parts: list[Document] = []
     for low, high in ((chunk["min"], bounds["min"]), (bounds["max"], chunk["max"])):
         if found.key(low) < found.key(high):
-            parts.append({
-                **chunk, "_id": member.world.random.object_id(), "min": low, "max": high,
-                "lastmod": Timestamp(major, len(parts) + 1),
-            })
+            parts.append(
+                {
+                    **chunk,
+                    "_id": member.world.random.object_id(),
+                    "min": low,
+                    "max": high,
+                    "lastmod": Timestamp(major, len(parts) + 1),
+                }
+            )
     return parts
 
 

@@ -143,7 +143,8 @@ def _rate(args: Document, count: int) -> float:
 def _supporting(pattern: KeyPattern, part: Document) -> list[Document]:
     """Return the indexes that begin with a key's fields and have every document once."""
     return [
-        spec for spec in part["indexes"]
+        spec
+        for spec in part["indexes"]
         if tuple(spec["key"])[: len(pattern.names)] == pattern.names
         and spec["name"] not in part["multikey"]
         and not any(spec.get(name) for name in ("collation", "partialFilterExpression", "sparse"))
@@ -196,17 +197,26 @@ def _monotonicity(keys: list[bytes]) -> Document:
 
 COMMANDS = (
     Command(
-        "analyzeShardKey", analyze,
+        "analyzeShardKey",
+        analyze,
         (
-            Field("key", "object", required=True), Field("keyCharacteristics", "bool"),
-            Field("readWriteDistribution", "bool"), Field("sampleRate", "number"),
+            Field("key", "object", required=True),
+            Field("keyCharacteristics", "bool"),
+            Field("readWriteDistribution", "bool"),
+            Field("sampleRate", "number"),
             Field("sampleSize", "int"),
         ),
-        target="string", admin_only=True, help="Tell how good a shard key would be.",
+        target="string",
+        admin_only=True,
+        help="Tell how good a shard key would be.",
     ),
     Command(
-        "configureQueryAnalyzer", configure,
+        "configureQueryAnalyzer",
+        configure,
         (Field("mode", "string", required=True), Field("samplesPerSecond", "number")),
-        target="string", admin_only=True, writes=True, help="Sample a collection's queries.",
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Sample a collection's queries.",
     ),
 )

@@ -36,9 +36,7 @@ async def drop_ended(member: Member, ns: str) -> None:
         if not pending_drop(member, ns):
             return
         await asyncio.sleep(_DROP_LOOK_SECONDS)
-    raise MongoError(
-        Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being dropped on all shards"
-    )
+    raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being dropped on all shards")
 
 
 async def get_routing(request: Request) -> Reply:
@@ -55,8 +53,12 @@ async def get_routing(request: Request) -> Reply:
         since = None
     reply["full"] = since is None
     reply["chunks"] = [
-        {"min": chunk["min"], "max": chunk["max"], "shard": chunk["shard"],
-         "lastmod": chunk["lastmod"]}
+        {
+            "min": chunk["min"],
+            "max": chunk["max"],
+            "shard": chunk["shard"],
+            "lastmod": chunk["lastmod"],
+        }
         for chunk in (found.chunks if since is None else found.since(since))
     ]
     return reply
@@ -110,7 +112,11 @@ async def commit_migration(request: Request) -> Reply:
     if store.find(member, "shards", args["toShard"]) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {args['toShard']} does not exist")
     chunks.hand_over(
-        member, found, args["range"], args["fromShard"], args["toShard"],
+        member,
+        found,
+        args["range"],
+        args["fromShard"],
+        args["toShard"],
         [(OUTCOMES, outcome_row(member, args["id"], "committed", found.ns))],
     )
     return {}
@@ -133,7 +139,8 @@ def moved_database(member: Member, db: str, shard: str, attempt: Binary) -> stor
     """Return what commits the move of a database to another primary shard."""
     row = database_row(member, db)
     version: Document = {
-        **row["version"], "lastMod": row["version"]["lastMod"] + 1,
+        **row["version"],
+        "lastMod": row["version"]["lastMod"] + 1,
         "timestamp": member.clock.tick(),
     }
     return [
@@ -178,41 +185,65 @@ async def forget_outcomes(member: Member) -> None:
 
 COMMANDS = (
     Command(
-        "_configsvrCommitMigration", commit_migration,
+        "_configsvrCommitMigration",
+        commit_migration,
         (
-            Field("id", "uuid", required=True), Field("ns", "string", required=True),
-            Field("uuid", "uuid", required=True), Field("range", "object", required=True),
-            Field("fromShard", "string", required=True), Field("toShard", "string", required=True),
+            Field("id", "uuid", required=True),
+            Field("ns", "string", required=True),
+            Field("uuid", "uuid", required=True),
+            Field("range", "object", required=True),
+            Field("fromShard", "string", required=True),
+            Field("toShard", "string", required=True),
         ),
-        admin_only=True, writes=True, help="Internal: a range changes hands.",
+        admin_only=True,
+        writes=True,
+        help="Internal: a range changes hands.",
     ),
     Command(
-        "_configsvrFenceMigration", fence_migration, (Field("id", "uuid", required=True),),
-        admin_only=True, writes=True, help="Internal: how a migration ended, for ever.",
+        "_configsvrFenceMigration",
+        fence_migration,
+        (Field("id", "uuid", required=True),),
+        admin_only=True,
+        writes=True,
+        help="Internal: how a migration ended, for ever.",
     ),
     Command(
-        "_configsvrGetOwnership", get_ownership,
+        "_configsvrGetOwnership",
+        get_ownership,
         (
-            Field("ns", "string", required=True), Field("shard", "string", required=True),
-            Field("id", "uuid"), Field("timestamp", "timestamp"), Field("since", "timestamp"),
-        ),
-        admin_only=True, writes=True, passes_lock=True, help="Internal: what a shard owns.",
-    ),
-    Command(
-        "_configsvrGetRouting", get_routing,
-        (
-            Field("ns", "string", required=True), Field("timestamp", "timestamp"),
+            Field("ns", "string", required=True),
+            Field("shard", "string", required=True),
+            Field("id", "uuid"),
+            Field("timestamp", "timestamp"),
             Field("since", "timestamp"),
         ),
-        admin_only=True, writes=True, passes_lock=True,
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
+        help="Internal: what a shard owns.",
+    ),
+    Command(
+        "_configsvrGetRouting",
+        get_routing,
+        (
+            Field("ns", "string", required=True),
+            Field("timestamp", "timestamp"),
+            Field("since", "timestamp"),
+        ),
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
         help="Internal: a collection's chunks.",
     ),
     Command(
-        "_configsvrReadRouting", get_routing,
+        "_configsvrReadRouting",
+        get_routing,
         (
-            Field("ns", "string", required=True), Field("timestamp", "timestamp"),
+            Field("ns", "string", required=True),
+            Field("timestamp", "timestamp"),
             Field("since", "timestamp"),
         ),
-        admin_only=True, help="Internal: a collection's chunks, as a secondary knows them.",
+        admin_only=True,
+        help="Internal: a collection's chunks, as a secondary knows them.",
     ),
 )

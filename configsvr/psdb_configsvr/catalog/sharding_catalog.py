@@ -88,10 +88,21 @@ async def _register(
         name = next(n for n in wanted if n not in taken)
     elif name in taken:
         raise MongoError(Code.ILLEGAL_OPERATION, f"A shard named {name} already exists")
-    store.write(member, [("shards", {
-        "_id": name, "host": host, "state": 1, "topologyTime": member.clock.tick(),
-        **({} if engine is None else {"engine": engine}),
-    })])
+    store.write(
+        member,
+        [
+            (
+                "shards",
+                {
+                    "_id": name,
+                    "host": host,
+                    "state": 1,
+                    "topologyTime": member.clock.tick(),
+                    **({} if engine is None else {"engine": engine}),
+                },
+            )
+        ],
+    )
     return name
 
 
@@ -102,8 +113,9 @@ async def add_shard(request: Request) -> Reply:
     if "maxSize" in args:
         raise MongoError(40415, "BSON field 'addShard.maxSize' is an unknown field.")
     if name == CONFIG_SHARD:
-        raise MongoError(Code.BAD_VALUE, "use of shard replica set with name 'config' is not "
-                         "allowed")
+        raise MongoError(
+            Code.BAD_VALUE, "use of shard replica set with name 'config' is not allowed"
+        )
     if not host or not all(addresses(host)):
         raise MongoError(Code.FAILED_TO_PARSE, f"'{host}' names no host of a shard")
     is_new = _existing(member, host, name) is None
@@ -123,10 +135,14 @@ async def add_shard(request: Request) -> Reply:
         _check_databases(member, host, names)
     if engine is None:
         added = await _register(member, peer.follow() or host, name)
-        await peer.command("admin", {
-            "_shardsvrSetIdentity": 1, "shardName": added,
-            "configsvrConnectionString": own_host(member, args.get("configdb")),
-        })
+        await peer.command(
+            "admin",
+            {
+                "_shardsvrSetIdentity": 1,
+                "shardName": added,
+                "configsvrConnectionString": own_host(member, args.get("configdb")),
+            },
+        )
     else:
         await engines.keep_login(member, host, login)
         added = await _register(member, host, name, engine)
@@ -141,9 +157,10 @@ async def become_shard(request: Request) -> Reply:
     """`transitionFromDedicatedConfigServer`: the config servers hold users' data too."""
     member = member_of(request)
     host = own_host(member, request.args.get("configdb"))
-    await member.sharding.peer(host).command("admin", {
-        "_shardsvrSetIdentity": 1, "shardName": CONFIG_SHARD, "configsvrConnectionString": host,
-    })
+    await member.sharding.peer(host).command(
+        "admin",
+        {"_shardsvrSetIdentity": 1, "shardName": CONFIG_SHARD, "configsvrConnectionString": host},
+    )
     await _register(member, host, CONFIG_SHARD)
     await store.note(member, "addShard", "", {"name": CONFIG_SHARD, "host": host})
     return {}
@@ -201,7 +218,8 @@ async def get_shards(request: Request) -> Reply:
     member = member_of(request)
     removed = [str(row["lastEvent"]) for row in store.unordered(member, "removedShards")]
     return {
-        "shards": store.documents(member, "shards"), "lostUpTo": max(removed, default=""),
+        "shards": store.documents(member, "shards"),
+        "lostUpTo": max(removed, default=""),
         "foreign": engines.for_routers(member),
     }
 
@@ -265,7 +283,9 @@ async def _create_database(member: Member, name: str, primary: str | None) -> Do
         "_id": name,
         "primary": primary,
         "version": {
-            "uuid": Binary(member.world.random.uuid(), 4), "timestamp": timestamp, "lastMod": 1,
+            "uuid": Binary(member.world.random.uuid(), 4),
+            "timestamp": timestamp,
+            "lastMod": 1,
         },
     }
     store.write(member, [("databases", row)])
@@ -281,43 +301,55 @@ async def report_router(request: Request) -> Reply:
     """Note a router's ping in `config.mongos`."""
     member = member_of(request)
     await store.ready(member, "mongos")
-    store.write(member, [("mongos", {
-        "_id": request.args["id"],
-        "advisoryHostFQDNs": [],
-        "created": request.args["created"],
-        "mongoVersion": request.args["mongoVersion"],
-        "ping": request.args["ping"],
-        "up": Int64(request.args["up"]),
-        "waiting": True,
-    })])
+    store.write(
+        member,
+        [
+            (
+                "mongos",
+                {
+                    "_id": request.args["id"],
+                    "advisoryHostFQDNs": [],
+                    "created": request.args["created"],
+                    "mongoVersion": request.args["mongoVersion"],
+                    "ping": request.args["ping"],
+                    "up": Int64(request.args["up"]),
+                    "waiting": True,
+                },
+            )
+        ],
+    )
     return {"analyzers": key_analysis.analyzers(member)}
 
 
 COMMANDS = (
     Command(
-        "_configsvrAddShard", register_shard,
+        "_configsvrAddShard",
+        register_shard,
         (Field("host", "string", required=True), Field("name", "string")),
-        admin_only=True, writes=True, help="Internal: register a shard.",
+        admin_only=True,
+        writes=True,
+        help="Internal: register a shard.",
     ),
     Command(
-        "_configsvrGetDatabase", get_database,
+        "_configsvrGetDatabase",
+        get_database,
         (
             Field("database", "string", required=True),
             Field("create", "bool"),
             Field("primaryShard", "string"),
         ),
-        admin_only=True, writes=True, passes_lock=True,
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
         help="Internal: a database's primary shard.",
     ),
+    Command("_configsvrGetShards", get_shards, admin_only=True, help="Internal: all shards."),
     Command(
-        "_configsvrGetShards", get_shards, admin_only=True, help="Internal: all shards.",
+        "_configsvrListDatabases", list_databases, admin_only=True, help="Internal: all databases."
     ),
     Command(
-        "_configsvrListDatabases", list_databases, admin_only=True,
-        help="Internal: all databases.",
-    ),
-    Command(
-        "_configsvrReportRouter", report_router,
+        "_configsvrReportRouter",
+        report_router,
         (
             Field("id", "string", required=True),
             Field("created", "any", required=True),
@@ -325,21 +357,36 @@ COMMANDS = (
             Field("ping", "any", required=True),
             Field("up", "int", required=True),
         ),
-        admin_only=True, writes=True, help="Internal: a router says that it lives.",
+        admin_only=True,
+        writes=True,
+        help="Internal: a router says that it lives.",
     ),
     Command(
-        "addShard", detached(add_shard),
+        "addShard",
+        detached(add_shard),
         (
-            Field("name", "string"), Field("maxSize", "number"), Field("configdb", "string"),
-            Field("foreign", "bool"), Field("user", "string"), Field("pwd", "string"),
+            Field("name", "string"),
+            Field("maxSize", "number"),
+            Field("configdb", "string"),
+            Field("foreign", "bool"),
+            Field("user", "string"),
+            Field("pwd", "string"),
             Field("authSource", "string"),
         ),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Register a shard.",
     ),
     Command(
-        "transitionFromDedicatedConfigServer", detached(become_shard),
-        (Field("configdb", "string"),), target="any", admin_only=True, writes=True,
-        write_concern=True, help="Make the config servers a shard.",
+        "transitionFromDedicatedConfigServer",
+        detached(become_shard),
+        (Field("configdb", "string"),),
+        target="any",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Make the config servers a shard.",
     ),
 )

@@ -18,9 +18,11 @@ COORDINATORS: Final = "ddlCoordinators"
 
 _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
     "chunks": (
-        {"uuid": 1, "min": 1}, {"uuid": 1, "shard": 1, "min": 1}, {"uuid": 1, "lastmod": 1},
+        {"uuid": 1, "min": 1},
+        {"uuid": 1, "shard": 1, "min": 1},
+        {"uuid": 1, "lastmod": 1},
         {"uuid": 1, "shard": 1, "lastmod": 1},
-    ),
+    )
 }
 """The last one is PSDB's own: it tells a shard's version by one look."""
 
@@ -48,8 +50,15 @@ def _index_name(key: Document) -> str:
 
 
 def ordered(
-    member: Member, name: str, index: str, prefix: list[Any], low: Any = None, high: Any = None,
-    *, reverse: bool = False, limit: int = 10_000_000,
+    member: Member,
+    name: str,
+    index: str,
+    prefix: list[Any],
+    low: Any = None,
+    high: Any = None,
+    *,
+    reverse: bool = False,
+    limit: int = 10_000_000,
 ) -> list[Document]:
     """Return documents in the order of an index of `ready`. Not to be changed.
 
@@ -71,7 +80,9 @@ def ordered(
     found = collection.indexes[index].scan(
         first if low is None else first + order.key(low),
         first if high is None else first + order.key(high),
-        high_inclusive=high is None, reverse=reverse, limit=limit,
+        high_inclusive=high is None,
+        reverse=reverse,
+        limit=limit,
     )
     return [collection.records[rid].document() for _key, rid in found]
 
@@ -137,8 +148,21 @@ async def note(
 
     now = member.world.clock.now_ms()
     await ready(member, collection)
-    write(member, [(collection, {
-        "_id": f"{member.host}-{now}-{member.world.random.object_id()}",
-        "server": member.host, "shard": "config", "clientAddr": "",
-        "time": DatetimeMS(now), "what": what, "ns": ns, "details": details,
-    })])
+    write(
+        member,
+        [
+            (
+                collection,
+                {
+                    "_id": f"{member.host}-{now}-{member.world.random.object_id()}",
+                    "server": member.host,
+                    "shard": "config",
+                    "clientAddr": "",
+                    "time": DatetimeMS(now),
+                    "what": what,
+                    "ns": ns,
+                    "details": details,
+                },
+            )
+        ],
+    )

@@ -86,14 +86,15 @@ async def remove_shard_from_zone(request: Request) -> Reply:
     if zone not in row.get("tags", []):
         return {}
     others = [
-        one for one in store.unordered(member, "shards")
+        one
+        for one in store.unordered(member, "shards")
         if one["_id"] != name and zone in one.get("tags", [])
     ]
     used = any(tag["tag"] == zone for tag in store.unordered(member, "tags"))
     if not others and used:
         raise MongoError(
-            Code.ZONE_STILL_IN_USE, f"at least one shard is required for the zone {zone}: "
-            "ranges are assigned to it"
+            Code.ZONE_STILL_IN_USE,
+            f"at least one shard is required for the zone {zone}: ranges are assigned to it",
         )
     kept = [one for one in row["tags"] if one != zone]
     store.write(member, [("shards", {**row, "tags": kept})])
@@ -114,13 +115,13 @@ async def update_zone_key_range(request: Request) -> Reply:
     high = whole(pattern, args["max"])
     if pattern.bound_key(low) >= pattern.bound_key(high):
         raise MongoError(
-            Code.FAILED_TO_PARSE,
-            f"max: {text_of(high)} should be greater than min: {text_of(low)}",
+            Code.FAILED_TO_PARSE, f"max: {text_of(high)} should be greater than min: {text_of(low)}"
         )
     zone = args.get("zone")
     if "zone" not in request.body:
-        raise MongoError(40414, "BSON field 'updateZoneKeyRange.zone' is missing but a required "
-                         "field")
+        raise MongoError(
+            40414, "BSON field 'updateZoneKeyRange.zone' is missing but a required field"
+        )
     if zone is not None and type(zone) is not str:
         raise MongoError(
             Code.TYPE_MISMATCH,
@@ -178,20 +179,37 @@ def cut_at_zones(member: Member, ns: str) -> None:
 _ZONE = Field("zone", "string", required=True)
 COMMANDS = (
     Command(
-        "addShardToZone", add_shard_to_zone, (_ZONE,), target="string", admin_only=True,
-        writes=True, write_concern=True, help="Put a shard into a zone.",
+        "addShardToZone",
+        add_shard_to_zone,
+        (_ZONE,),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Put a shard into a zone.",
     ),
     Command(
-        "removeShardFromZone", remove_shard_from_zone, (_ZONE,), target="string",
-        admin_only=True, writes=True, write_concern=True, help="Take a shard out of a zone.",
+        "removeShardFromZone",
+        remove_shard_from_zone,
+        (_ZONE,),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Take a shard out of a zone.",
     ),
     Command(
-        "updateZoneKeyRange", update_zone_key_range,
+        "updateZoneKeyRange",
+        update_zone_key_range,
         (
-            Field("min", "object", required=True), Field("max", "object", required=True),
+            Field("min", "object", required=True),
+            Field("max", "object", required=True),
             Field("zone", "any"),
         ),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Assign a range of keys to a zone.",
     ),
 )

@@ -48,9 +48,11 @@ async def _drop_parts(change: Coordinator) -> None:
     failed: MongoError | None = None
     for shard in store.shards(member):
         try:
-            await command_on(member, shard["_id"], {
-                "_shardsvrDropPart": 1, "ns": ns, "uuid": change.document["uuid"],
-            })
+            await command_on(
+                member,
+                shard["_id"],
+                {"_shardsvrDropPart": 1, "ns": ns, "uuid": change.document["uuid"]},
+            )
         except MongoError as error:
             failed = MongoError(error.code, f"on {shard['_id']}: {error}")
     if failed is not None:
@@ -61,15 +63,23 @@ async def _drop_parts(change: Coordinator) -> None:
 
 
 DROP = Kind(
-    "drop", "DropCollectionCoordinator", store.COORDINATORS,
+    "drop",
+    "DropCollectionCoordinator",
+    store.COORDINATORS,
     (Phase("dropParts", _drop_parts),),
-    begin=_forget, locks=lambda document: (document["_id"],), lends_locks=True,
+    begin=_forget,
+    locks=lambda document: (document["_id"],),
+    lends_locks=True,
     late="is dropped, but not on all shards yet",
 )
 
 COMMANDS = (
     Command(
-        "_configsvrDropCollection", drop_collection, (Field("ns", "string", required=True),),
-        admin_only=True, writes=True, help="Internal: drop a sharded collection.",
+        "_configsvrDropCollection",
+        drop_collection,
+        (Field("ns", "string", required=True),),
+        admin_only=True,
+        writes=True,
+        help="Internal: drop a sharded collection.",
     ),
 )

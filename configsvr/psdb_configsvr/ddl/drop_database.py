@@ -55,7 +55,8 @@ async def _begin(change: Coordinator) -> bool:
 
 def _zones_of(member: Member, db: str) -> list[tuple[str, Any]]:
     return [
-        ("tags", tag["_id"]) for tag in store.unordered(member, "tags")
+        ("tags", tag["_id"])
+        for tag in store.unordered(member, "tags")
         if split_namespace(tag["ns"])[0] == db
     ]
 
@@ -110,15 +111,22 @@ async def _commit(change: Coordinator, identifier: Binary) -> None:
 
 
 DROP_DATABASE = Kind(
-    "dropDatabase", "DropDatabaseCoordinator", store.COORDINATORS,
+    "dropDatabase",
+    "DropDatabaseCoordinator",
+    store.COORDINATORS,
     (Phase("drop", _drop, undo=unblock),),
-    begin=_begin, locks=lambda document: (document["_id"],),
+    begin=_begin,
+    locks=lambda document: (document["_id"],),
     late="is dropped, but not on all shards yet",
 )
 
 COMMANDS = (
     Command(
-        "_configsvrDropDatabase", drop_database, (Field("database", "string", required=True),),
-        admin_only=True, writes=True, help="Internal: drop a database on all shards.",
+        "_configsvrDropDatabase",
+        drop_database,
+        (Field("database", "string", required=True),),
+        admin_only=True,
+        writes=True,
+        help="Internal: drop a database on all shards.",
     ),
 )

@@ -31,8 +31,14 @@ Part = tuple[Document, Document, str]
 
 
 def first_chunks(
-    member: Member, ns: str, pattern: KeyPattern, args: Document, primary: str, uuid: Binary,
-    *, is_empty: bool,
+    member: Member,
+    ns: str,
+    pattern: KeyPattern,
+    args: Document,
+    primary: str,
+    uuid: Binary,
+    *,
+    is_empty: bool,
 ) -> list[Document]:
     """Return the first chunks of a collection.
 
@@ -54,9 +60,7 @@ def first_chunks(
     ]
 
 
-def check(
-    member: Member, ns: str, pattern: KeyPattern, args: Document, *, is_empty: bool
-) -> None:
+def check(member: Member, ns: str, pattern: KeyPattern, args: Document, *, is_empty: bool) -> None:
     """Raise when options about first chunks, or zones, do not fit the collection."""
     count, presplit = args.get("numInitialChunks", 0), args.get("presplitHashedZones", False)
     if (count or presplit) and not is_empty:
@@ -95,7 +99,8 @@ def _check_presplit(pattern: KeyPattern, zones: list[Document]) -> None:
     at = pattern.names.index(pattern.hashed)
     if not at:
         if len(zones) > 1 or (zones[0]["min"], zones[0]["max"]) != (
-            pattern.lowest, pattern.highest
+            pattern.lowest,
+            pattern.highest,
         ):
             raise MongoError(
                 _NOT_ONE_ZONE,
@@ -144,7 +149,8 @@ def _zones(member: Member, ns: str, pattern: KeyPattern) -> list[Document]:
 def open_shards(member: Member, zone: str | None = None) -> list[str]:
     """Return the shards that take chunks, of a zone or all."""
     return sorted(
-        row["_id"] for row in store.shards(member)
+        row["_id"]
+        for row in store.shards(member)
         if not row.get("draining") and (zone is None or zone in row.get("tags", []))
     )
 
@@ -163,9 +169,11 @@ def hash_bounds(pattern: KeyPattern, low: Document, count: int) -> list[Document
     assert pattern.hashed is not None
     step = 2**64 // count
     return [
-        {**pattern.lowest, **{
-            name: low[name] for name in pattern.names[: pattern.names.index(pattern.hashed)]
-        }, pattern.hashed: Int64(-(2**63) + step * at)}
+        {
+            **pattern.lowest,
+            **{name: low[name] for name in pattern.names[: pattern.names.index(pattern.hashed)]},
+            pattern.hashed: Int64(-(2**63) + step * at),
+        }
         for at in range(1, count)
     ]
 

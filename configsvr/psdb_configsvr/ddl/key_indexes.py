@@ -27,8 +27,12 @@ def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) 
             )
         simple = spec.get("collation", {}).get("locale", "simple") == "simple"
         good = (
-            prefix and simple and not spec.get("sparse") and not spec.get("hidden")
-            and "partialFilterExpression" not in spec and spec["name"] not in part["multikey"]
+            prefix
+            and simple
+            and not spec.get("sparse")
+            and not spec.get("hidden")
+            and "partialFilterExpression" not in spec
+            and spec["name"] not in part["multikey"]
         )
         if unique:
             exact = list(spec["key"]) == list(pattern.names)
@@ -40,7 +44,8 @@ def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) 
 def index_for(pattern: KeyPattern, part: Document, *, unique: bool = False) -> Document:
     """Return the specification of an index that is made for a key."""
     spec: Document = {
-        "key": pattern.spec, "name": "_".join(f"{n}_{v}" for n, v in pattern.spec.items()),
+        "key": pattern.spec,
+        "name": "_".join(f"{n}_{v}" for n, v in pattern.spec.items()),
     }
     if unique:
         spec["unique"] = True

@@ -50,9 +50,12 @@ async def _is_elsewhere(change: Coordinator) -> bool:
     row = routing.database_row(change.member, change.ns)
     if row["primary"] == change.document["to"]:
         return False
-    await store.note(change.member, "movePrimary.start", change.ns, {
-        "from": row["primary"], "to": change.document["to"],
-    })
+    await store.note(
+        change.member,
+        "movePrimary.start",
+        change.ns,
+        {"from": row["primary"], "to": change.document["to"]},
+    )
     return True
 
 
@@ -63,10 +66,17 @@ async def _clone(change: Coordinator) -> None:
     old, target = row["primary"], shard_row(member, change.document["to"])
     await _introduce(member, db, target["_id"])
     identifier = await block(change, [old])
-    await command_on(member, old, {
-        "_shardsvrCloneDatabase": 1, "id": identifier, "database": db, "toHost": target["host"],
-        "sharded": [one["_id"] for one in store.documents(member, "collections")],
-    })
+    await command_on(
+        member,
+        old,
+        {
+            "_shardsvrCloneDatabase": 1,
+            "id": identifier,
+            "database": db,
+            "toHost": target["host"],
+            "sharded": [one["_id"] for one in store.documents(member, "collections")],
+        },
+    )
     await store.ready(member, "databases", routing.OUTCOMES)
     check_not_fenced(member, identifier)
     check_there(member, [target["_id"]])
@@ -101,13 +111,18 @@ async def _forget_copies(member: Member, shard: str, identifier: Binary, db: str
     One that does not hear it drops it when the database moves there once more.
     """
     try:
-        await command_on(member, shard, {
-            "_shardsvrArrive": 1, "id": identifier, "database": db, "step": "forget",
-        })
+        await command_on(
+            member,
+            shard,
+            {"_shardsvrArrive": 1, "id": identifier, "database": db, "step": "forget"},
+        )
     except MongoError as error:
         member.sharding.log.warning(
-            22065, "A shard keeps copies of a move that was given up",
-            shard=shard, database=db, error=str(error),
+            22065,
+            "A shard keeps copies of a move that was given up",
+            shard=shard,
+            database=db,
+            error=str(error),
         )
 
 
@@ -116,20 +131,32 @@ async def _release(change: Coordinator) -> None:
     db, target = change.ns, change.document["to"]
     await unblock(change)
     await refresh(change.member, [target], f"{db}.")
-    await store.note(change.member, "movePrimary.commit", db, {
-        "from": change.document["blocked"][0], "to": target,
-    })
+    await store.note(
+        change.member,
+        "movePrimary.commit",
+        db,
+        {"from": change.document["blocked"][0], "to": target},
+    )
 
 
 MOVE_PRIMARY = Kind(
-    "movePrimary", "MovePrimaryCoordinator", store.COORDINATORS,
+    "movePrimary",
+    "MovePrimaryCoordinator",
+    store.COORDINATORS,
     (Phase("clone", _clone, undo=_rollback, attempts=4), Phase("release", _release)),
-    begin=_is_elsewhere, locks=lambda document: (document["_id"],),
+    begin=_is_elsewhere,
+    locks=lambda document: (document["_id"],),
 )
 
 COMMANDS = (
     Command(
-        "movePrimary", move_primary, (Field("to", "string", required=True),), target="string",
-        admin_only=True, writes=True, write_concern=True, help="Move a database's primary shard.",
+        "movePrimary",
+        move_primary,
+        (Field("to", "string", required=True),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Move a database's primary shard.",
     ),
 )

@@ -55,10 +55,14 @@ async def command_on(member: Member, shard: str, command: Document) -> Document:
 async def tell_all(change: Coordinator, command: Document) -> None:
     """Run a command on all shards of the last attempt that are still there, at the same time."""
     member = change.member
-    replies = await asyncio.gather(*(
-        command_on(member, shard, command) for shard in change.document["blocked"]
-        if store.find(member, "shards", shard) is not None
-    ), return_exceptions=True)
+    replies = await asyncio.gather(
+        *(
+            command_on(member, shard, command)
+            for shard in change.document["blocked"]
+            if store.find(member, "shards", shard) is not None
+        ),
+        return_exceptions=True,
+    )
     for reply in replies:
         if isinstance(reply, BaseException):
             raise reply
@@ -90,14 +94,19 @@ async def unblock(change: Coordinator) -> None:
     """Open the sections of the last attempt; a shard that does not hear it opens its own later."""
     for shard in change.document.get("blocked", ()):
         command: Document = {
-            "_shardsvrUnblock": 1, "id": change.document["attempt"], "ns": change.ns,
+            "_shardsvrUnblock": 1,
+            "id": change.document["attempt"],
+            "ns": change.ns,
         }
         try:
             await command_on(change.member, shard, command)
         except MongoError as error:
             change.member.sharding.log.warning(
-                22064, "A shard was not told the end of a change",
-                shard=shard, namespace=change.ns, error=str(error),
+                22064,
+                "A shard was not told the end of a change",
+                shard=shard,
+                namespace=change.ns,
+                error=str(error),
             )
 
 

@@ -30,10 +30,15 @@ async def refine(request: Request) -> Reply:
     ns, args = str(request.target), request.args
     split_namespace(ns)
     check_pattern(args["key"])
-    return await carry_out(request, REFINE, {
-        "_id": ns, "key": args["key"],
-        "enforceUniquenessCheck": bool(args.get("enforceUniquenessCheck", True)),
-    })
+    return await carry_out(
+        request,
+        REFINE,
+        {
+            "_id": ns,
+            "key": args["key"],
+            "enforceUniquenessCheck": bool(args.get("enforceUniquenessCheck", True)),
+        },
+    )
 
 
 async def _is_new(change: Coordinator) -> bool:
@@ -74,9 +79,12 @@ async def _commit(change: Coordinator) -> None:
     ]
     major = found.version.time + 1  # above those that are there yet: all are unique
     for at, chunk in enumerate(found.chunks):
-        changes.append(("chunks", {
-            **chunk, **_extended(chunk, pattern, found), "lastmod": Timestamp(major, at),
-        }))
+        changes.append(
+            (
+                "chunks",
+                {**chunk, **_extended(chunk, pattern, found), "lastmod": Timestamp(major, at)},
+            )
+        )
     gone: list[tuple[str, Any]] = []
     for row in zones.zones_of(member, ns):
         bounds = _extended(row, pattern, found)
@@ -96,16 +104,23 @@ def _extended(row: Document, pattern: KeyPattern, found: chunks.Map) -> Document
 
 
 REFINE = Kind(
-    "refineCollectionShardKey", "RefineCollectionShardKeyCoordinator", store.COORDINATORS,
+    "refineCollectionShardKey",
+    "RefineCollectionShardKeyCoordinator",
+    store.COORDINATORS,
     (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", unblock)),
-    begin=_is_new, locks=lambda document: (document["_id"],),
+    begin=_is_new,
+    locks=lambda document: (document["_id"],),
 )
 
 COMMANDS = (
     Command(
-        "refineCollectionShardKey", refine,
+        "refineCollectionShardKey",
+        refine,
         (Field("key", "object", required=True), Field("enforceUniquenessCheck", "safe bool")),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Add fields to a shard key.",
     ),
 )

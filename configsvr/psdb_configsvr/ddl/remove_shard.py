@@ -46,8 +46,8 @@ async def _drain(member: Member, name: str) -> Document:
     if not row.get("draining"):
         if not others:
             raise MongoError(
-                Code.ILLEGAL_OPERATION, "Operation not allowed because it would remove the last "
-                "shard"
+                Code.ILLEGAL_OPERATION,
+                "Operation not allowed because it would remove the last shard",
             )
         _check_zones(member, row, rows)
         store.write(member, [("shards", {**row, "draining": True})])
@@ -63,16 +63,15 @@ async def _drain(member: Member, name: str) -> Document:
     if any(_remaining(member, identifier).values()):  # a move to it was committed meanwhile
         return _ongoing(member, identifier)
     store.write(
-        member, [("removedShards", {"_id": row["_id"], "lastEvent": last})],
+        member,
+        [("removedShards", {"_id": row["_id"], "lastEvent": last})],
         [("shards", row["_id"]), (LOGINS, row["host"])],
     )
     await store.settled(member)
     await store.note(member, "removeShard", "", {"shard": row["_id"]})
     if is_ours:
         await _dismiss(member, row["host"])
-    return {
-        "msg": "removeshard completed successfully", "state": "completed", "shard": row["_id"],
-    }
+    return {"msg": "removeshard completed successfully", "state": "completed", "shard": row["_id"]}
 
 
 async def _dismiss(member: Member, host: str) -> None:
@@ -84,11 +83,14 @@ async def _dismiss(member: Member, host: str) -> None:
 
 def _remaining(member: Member, shard: str) -> Document:
     chunks = [
-        chunk for row in store.unordered(member, "collections") if is_sharded(row)
+        chunk
+        for row in store.unordered(member, "collections")
+        if is_sharded(row)
         for chunk in Map(member, row).of_shard(shard)
     ]
     return {
-        "chunks": Int64(len(chunks)), "collectionsToMove": Int64(len(_moved_to(member, shard))),
+        "chunks": Int64(len(chunks)),
+        "collectionsToMove": Int64(len(_moved_to(member, shard))),
         "dbs": Int64(len(_databases_of(member, shard))),
         "jumboChunks": Int64(sum(bool(chunk.get("jumbo")) for chunk in chunks)),
     }
@@ -96,7 +98,8 @@ def _remaining(member: Member, shard: str) -> Document:
 
 def _moved_to(member: Member, shard: str) -> list[str]:
     return [
-        row["_id"] for row in store.documents(member, "collections")
+        row["_id"]
+        for row in store.documents(member, "collections")
         if not is_sharded(row) and Map(member, row).of_shard(shard)
     ]
 
@@ -126,21 +129,22 @@ async def _last_event(member: Member, host: str) -> str:
 def _check_zones(member: Member, row: Document, rows: list[Document]) -> None:
     used = {tag["tag"] for tag in store.unordered(member, "tags")}
     for zone in row.get("tags", []):
-        if zone in used and not any(
-            one is not row and zone in one.get("tags", []) for one in rows
-        ):
+        if zone in used and not any(one is not row and zone in one.get("tags", []) for one in rows):
             raise MongoError(
-                Code.ZONE_STILL_IN_USE, f"the shard is the only one of zone {zone}, to which "
-                "ranges are assigned"
+                Code.ZONE_STILL_IN_USE,
+                f"the shard is the only one of zone {zone}, to which ranges are assigned",
             )
 
 
 def _progress(member: Member, msg: str, state: str, shard: str) -> Document:
     return {
-        "msg": msg, "state": state, "shard": shard,
+        "msg": msg,
+        "state": state,
+        "shard": shard,
         "note": "you need to call moveCollection for collectionsToMove and afterwards movePrimary "
         "for the dbsToMove",
-        "dbsToMove": _databases_of(member, shard), "collectionsToMove": _moved_to(member, shard),
+        "dbsToMove": _databases_of(member, shard),
+        "collectionsToMove": _moved_to(member, shard),
     }
 
 
@@ -151,11 +155,21 @@ def _ongoing(member: Member, shard: str) -> Document:
 
 COMMANDS = (
     Command(
-        "removeShard", remove_shard, target="string", admin_only=True, writes=True,
-        write_concern=True, help="Drain a shard and take it out.",
+        "removeShard",
+        remove_shard,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Drain a shard and take it out.",
     ),
     Command(
-        "transitionToDedicatedConfigServer", become_dedicated, target="any", admin_only=True,
-        writes=True, write_concern=True, help="Drain the config servers of users' data.",
+        "transitionToDedicatedConfigServer",
+        become_dedicated,
+        target="any",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Drain the config servers of users' data.",
     ),
 )

@@ -81,7 +81,8 @@ def _check_uuid(ns: str, actual: Binary | None, wanted: Binary | bool | None) ->
     if isinstance(wanted, Binary) and wanted != actual:
         db, name = split_namespace(ns)
         raise MongoError(
-            Code.COLLECTION_UUID_MISMATCH, "Collection UUID does not match that specified",
+            Code.COLLECTION_UUID_MISMATCH,
+            "Collection UUID does not match that specified",
             extra={"db": db, "collectionUUID": wanted, "expectedCollection": name},
         )
 
@@ -125,18 +126,28 @@ async def _open(change: Coordinator) -> None:
 
 
 RENAME = Kind(
-    "renameCollection", "RenameCollectionCoordinator", store.COORDINATORS,
+    "renameCollection",
+    "RenameCollectionCoordinator",
+    store.COORDINATORS,
     (Phase("commit", _commit, undo=_open, attempts=10), Phase("release", _open)),
-    begin=_is_new, locks=lambda asked: (asked["_id"].partition(".")[0], asked["_id"], asked["to"]),
+    begin=_is_new,
+    locks=lambda asked: (asked["_id"].partition(".")[0], asked["_id"], asked["to"]),
 )
 
 COMMANDS = (
     Command(
-        "_configsvrRenameCollection", rename,
+        "_configsvrRenameCollection",
+        rename,
         (
-            Field("id", "uuid", required=True), Field("to", "string", required=True),
-            Field("dropTarget", "any"), Field("collectionUUID", "uuid"), Field("stayTemp", "bool"),
+            Field("id", "uuid", required=True),
+            Field("to", "string", required=True),
+            Field("dropTarget", "any"),
+            Field("collectionUUID", "uuid"),
+            Field("stayTemp", "bool"),
         ),
-        target="string", admin_only=True, writes=True, help="Internal: rename on all shards.",
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Internal: rename on all shards.",
     ),
 )

@@ -45,8 +45,9 @@ async def enable_sharding(request: Request) -> Reply:
     name = str(request.target)
     check_database_name(name)
     if name in _INTERNAL:
-        raise MongoError(Code.INVALID_OPTIONS, f"Enabling sharding on the {name} database is not "
-                         "allowed")
+        raise MongoError(
+            Code.INVALID_OPTIONS, f"Enabling sharding on the {name} database is not allowed"
+        )
     await sharding_catalog.database(member_of(request), name, request.args.get("primaryShard"))
     return {}
 
@@ -73,10 +74,16 @@ async def _shard_moved(request: Request, found: chunks.Map) -> None:
     member, args = member_of(request), request.args
     await _prepare(member, found.ns, KeyPattern(args["key"]), args, found.owners[0])
     asked = {name: one for name, one in args.items() if name in _RESHARDED_BY}
-    await lay_out_anew(request, {**asked, "zones": [
-        {"zone": tag["tag"], "min": tag["min"], "max": tag["max"]}
-        for tag in zones.zones_of(member, found.ns)
-    ]})
+    await lay_out_anew(
+        request,
+        {
+            **asked,
+            "zones": [
+                {"zone": tag["tag"], "min": tag["min"], "max": tag["max"]}
+                for tag in zones.zones_of(member, found.ns)
+            ],
+        },
+    )
 
 
 async def _is_new(change: Coordinator) -> bool:
@@ -88,9 +95,12 @@ async def _is_new(change: Coordinator) -> bool:
         _check_same(known, pattern, args)
         return False
     row = await sharding_catalog.database(member, split_namespace(ns)[0], None)
-    await store.note(member, "shardCollection.start", ns, {
-        "shardKey": pattern.spec, "collection": ns, "primary": row["primary"],
-    })
+    await store.note(
+        member,
+        "shardCollection.start",
+        ns,
+        {"shardKey": pattern.spec, "collection": ns, "primary": row["primary"]},
+    )
     return True
 
 
@@ -142,7 +152,8 @@ async def _prepare(
         if args.get("collation") != {"locale": "simple"}:
             raise MongoError(
                 Code.BAD_VALUE,
-                "Collection has default collation: " + text_of(options["collation"])
+                "Collection has default collation: "
+                + text_of(options["collation"])
                 + ". Must specify collation {locale: 'simple'}.",
             )
     initial_chunks.check(member, ns, pattern, args, is_empty=not part["count"])
@@ -178,23 +189,38 @@ async def _commit(change: Coordinator) -> None:
     shards = sorted({chunk["shard"] for chunk in made} - {primary})
     indexes = [spec for spec in part["indexes"] if spec["name"] != "_id_"]
     for shard in shards:
-        await command_on(member, shard, {
-            "_shardsvrMakePart": 1, "ns": ns, "uuid": part["uuid"], "options": part["options"],
-            "indexes": indexes,
-        })
+        await command_on(
+            member,
+            shard,
+            {
+                "_shardsvrMakePart": 1,
+                "ns": ns,
+                "uuid": part["uuid"],
+                "options": part["options"],
+                "indexes": indexes,
+            },
+        )
     row: Document = {
-        "_id": ns, **chunks.new_epoch(member), "uuid": part["uuid"], "key": pattern.spec,
-        "unique": bool(args.get("unique", False)), "noBalance": False,
+        "_id": ns,
+        **chunks.new_epoch(member),
+        "uuid": part["uuid"],
+        "key": pattern.spec,
+        "unique": bool(args.get("unique", False)),
+        "noBalance": False,
     }
     if "timeseries" in part["options"]:
         row["timeseriesFields"] = part["options"]["timeseries"]
     await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(member, identifier)
     check_there(member, [chunk["shard"] for chunk in made])
-    change.end_phase([
-        ("collections", row), *(("chunks", chunk) for chunk in made),
-        (routing.OUTCOMES, routing.outcome_row(member, identifier, "committed", ns)),
-    ], shards=shards)
+    change.end_phase(
+        [
+            ("collections", row),
+            *(("chunks", chunk) for chunk in made),
+            (routing.OUTCOMES, routing.outcome_row(member, identifier, "committed", ns)),
+        ],
+        shards=shards,
+    )
     zones.cut_at_zones(member, ns)
 
 
@@ -209,24 +235,43 @@ async def _release(change: Coordinator) -> None:
 
 
 SHARD_COLLECTION = Kind(
-    "shardCollection", "CreateCollectionCoordinator", store.COORDINATORS,
+    "shardCollection",
+    "CreateCollectionCoordinator",
+    store.COORDINATORS,
     (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", _release)),
-    begin=_is_new, locks=lambda document: (split_namespace(document["_id"])[0], document["_id"]),
+    begin=_is_new,
+    locks=lambda document: (split_namespace(document["_id"])[0], document["_id"]),
 )
 
 _OPTIONS: Final = (
-    Field("key", "object", required=True), Field("unique", "safe bool"),
-    Field("numInitialChunks", "count"), Field("presplitHashedZones", "safe bool"),
-    Field("collation", "object"), Field("timeseries", "object"),
-    Field("implicitlyCreateIndex", "safe bool"), Field("enforceUniquenessCheck", "safe bool"),
+    Field("key", "object", required=True),
+    Field("unique", "safe bool"),
+    Field("numInitialChunks", "count"),
+    Field("presplitHashedZones", "safe bool"),
+    Field("collation", "object"),
+    Field("timeseries", "object"),
+    Field("implicitlyCreateIndex", "safe bool"),
+    Field("enforceUniquenessCheck", "safe bool"),
 )
 COMMANDS = (
     Command(
-        "enableSharding", enable_sharding, (Field("primaryShard", "string"),), target="string",
-        admin_only=True, writes=True, write_concern=True, help="Create a database.",
+        "enableSharding",
+        enable_sharding,
+        (Field("primaryShard", "string"),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Create a database.",
     ),
     Command(
-        "shardCollection", shard_collection, _OPTIONS, target="string", admin_only=True,
-        writes=True, write_concern=True, help="Shard a collection.",
+        "shardCollection",
+        shard_collection,
+        _OPTIONS,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Shard a collection.",
     ),
 )

@@ -81,10 +81,16 @@ class Side:
             if name.startswith("system.") and name != "system.js":
                 continue
             specs = [] if "viewOn" in options else await self._all({"listIndexes": name})
-            found[name] = {"options": options, "indexes": {
-                spec["name"]: {key: value for key, value in spec.items() if key not in ("ns", "v")}
-                for spec in specs if spec["name"] != "_id_" and not spec.get("clustered")
-            }}
+            found[name] = {
+                "options": options,
+                "indexes": {
+                    spec["name"]: {
+                        key: value for key, value in spec.items() if key not in ("ns", "v")
+                    }
+                    for spec in specs
+                    if spec["name"] != "_id_" and not spec.get("clustered")
+                },
+            }
         return found
 
 
@@ -162,9 +168,11 @@ class DatabaseCopy:
             try:
                 await self._target.write({"create": name, **one["options"]})
                 if one["indexes"]:
-                    binary = {"collation": {"locale": "simple"}} if (
-                        "collation" in one["options"]
-                    ) else {}
+                    binary = (
+                        {"collation": {"locale": "simple"}}
+                        if ("collation" in one["options"])
+                        else {}
+                    )
                     specs = [binary | spec for spec in one["indexes"].values()]
                     await self._target.write({"createIndexes": name, "indexes": specs})
             except MongoError as error:
@@ -218,10 +226,13 @@ class DatabaseCopy:
 
     async def _watch(self, start: Document) -> Document:
         shown = {"$project": {"operationType": 1, "ns": 1, "to": 1, "documentKey": 1}}
-        reply = await self._source.run({
-            "aggregate": 1, "pipeline": [{"$changeStream": start}, shown],
-            "cursor": {"batchSize": 0},
-        })
+        reply = await self._source.run(
+            {
+                "aggregate": 1,
+                "pipeline": [{"$changeStream": start}, shown],
+                "cursor": {"batchSize": 0},
+            }
+        )
         return dict(reply["cursor"])
 
     async def _hear(self) -> Document:
@@ -256,7 +267,8 @@ def _lost(wanted: Document, made: Document) -> list[str]:
     for name, spec in wanted["indexes"].items():
         promises = (*_PROMISES, "sparse") if spec.get("unique") else _PROMISES
         lost += [
-            f"{key} of index {name}" for key in promises
+            f"{key} of index {name}"
+            for key in promises
             if spec.get(key, False) is not False and key not in made["indexes"].get(name, {})
         ]
     return lost

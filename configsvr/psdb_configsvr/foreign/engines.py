@@ -47,7 +47,8 @@ async def recognise(member: Member, host: str, args: Document) -> Document | Non
             return None
         name = next((name for key, name in _NAMES.items() if key in build), "MongoDB")
         return {
-            "name": name, "version": build.get("ferretdbVersion", build.get("version")),
+            "name": name,
+            "version": build.get("ferretdbVersion", build.get("version")),
             "sessions": "logicalSessionTimeoutMinutes" in hello,
             "replicaSet": "setName" in hello and "$clusterTime" in hello,
         }
@@ -85,7 +86,8 @@ def way_to(member: Member, row: Document) -> Peer:
 def for_routers(member: Member) -> Document:
     """Return how the other engines are reached, and which databases are or were there."""
     hosts = {
-        row["_id"]: _host(member, row) for row in store.unordered(member, "shards")
+        row["_id"]: _host(member, row)
+        for row in store.unordered(member, "shards")
         if "engine" in row
     }
     databases = store.unordered(member, "databases") if hosts else []

@@ -63,9 +63,13 @@ async def lease(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "_configsvrLease", lease,
+        "_configsvrLease",
+        lease,
         (Field("version", "object", required=True), Field("begun", "bool", required=True)),
-        target="string", admin_only=True, writes=True, passes_lock=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
         help="Internal: a router relies on where a database is.",
     ),
 )

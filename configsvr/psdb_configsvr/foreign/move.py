@@ -60,7 +60,8 @@ class ForeignMove(Coordinator):
 
         comes_back = not engines.is_foreign(self.member, self.document["to"])
         self._copy = copy = DatabaseCopy(
-            self._side("from"), self._side("to"),
+            self._side("from"),
+            self._side("to"),
             {"bypassEmptyTsReplacement": True} if comes_back else {},
         )
         try:
@@ -94,10 +95,12 @@ class ForeignMove(Coordinator):
         participants.check_not_fenced(member, self.document["attempt"])
         participants.check_there(member, [to])
         token = resume_tokens.high_water_mark(number_of(member.clock.tick()))
-        self.end_phase([
-            *routing.moved_database(member, db, to, self.document["attempt"]),
-            *([(engines.RETURNED, {"_id": db, "token": token})] if comes_back else []),
-        ])
+        self.end_phase(
+            [
+                *routing.moved_database(member, db, to, self.document["attempt"]),
+                *([(engines.RETURNED, {"_id": db, "token": token})] if comes_back else []),
+            ]
+        )
         await self.settled()
 
     async def _drop(self, end: str) -> None:
@@ -127,10 +130,14 @@ class ForeignMove(Coordinator):
 
 
 FOREIGN_MOVE = Kind(
-    "movePrimaryForeign", "MovePrimaryCoordinator", store.COORDINATORS,
+    "movePrimaryForeign",
+    "MovePrimaryCoordinator",
+    store.COORDINATORS,
     (
         Phase("clone", ForeignMove.clone, undo=ForeignMove.rollback, attempts=10),
         Phase("release", ForeignMove.release),
     ),
-    begin=ForeignMove.is_possible, locks=lambda document: (document["_id"],), make=ForeignMove,
+    begin=ForeignMove.is_possible,
+    locks=lambda document: (document["_id"],),
+    make=ForeignMove,
 )

@@ -29,8 +29,14 @@ _RECOVERY_PAUSE_SECONDS: Final = 0.2
 
 
 async def move(
-    member: Member, ns: str, bounds: Document, recipient: str, *, force_jumbo: bool = False,
-    wait_for_delete: bool = False, bytes_max: int | None = None,
+    member: Member,
+    ns: str,
+    bounds: Document,
+    recipient: str,
+    *,
+    force_jumbo: bool = False,
+    wait_for_delete: bool = False,
+    bytes_max: int | None = None,
 ) -> None:
     """Have the owner of a range move it to another shard, and write the change log.
 
@@ -47,9 +53,15 @@ async def move(
         chunks.check_may_migrate(found.row)
         target = shard_row(member, recipient)
         command: Document = {
-            "_shardsvrMoveRange": 1, "id": Binary(member.world.random.uuid(), 4), "ns": ns,
-            "uuid": found.row["uuid"], "range": bounds, "keyPattern": found.row["key"],
-            "toShard": recipient, "toHost": target["host"], "forceJumbo": force_jumbo,
+            "_shardsvrMoveRange": 1,
+            "id": Binary(member.world.random.uuid(), 4),
+            "ns": ns,
+            "uuid": found.row["uuid"],
+            "range": bounds,
+            "keyPattern": found.row["key"],
+            "toShard": recipient,
+            "toHost": target["host"],
+            "forceJumbo": force_jumbo,
             "waitForDelete": wait_for_delete,
         }
         if bytes_max is not None:
@@ -59,9 +71,7 @@ async def move(
         try:
             reply = await _until_known(member, donor, command)
         except MongoError as error:
-            await store.note(
-                member, "moveChunk.error", ns, {**details, "errmsg": error.message}
-            )
+            await store.note(member, "moveChunk.error", ns, {**details, "errmsg": error.message})
             raise
         await store.note(
             member, "moveChunk.commit", ns, {**details, "counts": reply.get("counts", {})}
@@ -118,8 +128,7 @@ def chunk_by(found: chunks.Map, args: Document) -> Document:
         missing = [name for name in found.pattern.names if not _has(by_find, name)]
         if missing:
             raise MongoError(
-                Code.SHARD_KEY_NOT_FOUND,
-                f"no shard key found in chunk query {text_of(by_find)}",
+                Code.SHARD_KEY_NOT_FOUND, f"no shard key found in chunk query {text_of(by_find)}"
             )
         return found.at(found.pattern.bound(by_find))
     assert bounds is not None
@@ -160,7 +169,10 @@ async def _move_checked(
         raise MongoError(Code.ILLEGAL_OPERATION, f"Shard {recipient} is currently draining")
     bounds = {"min": chunk["min"], "max": chunk["max"]}
     await move(
-        member, found.ns, bounds, recipient,
+        member,
+        found.ns,
+        bounds,
+        recipient,
         force_jumbo=bool(args.get("forceJumbo", False)),
         wait_for_delete=bool(args.get("waitForDelete", args.get("_waitForDelete", False))),
         bytes_max=size,
@@ -205,14 +217,28 @@ async def _open_ended(
 
 
 async def _cuts(
-    member: Member, found: chunks.Map, shard: str, low: Document, high: Document, size: int,
+    member: Member,
+    found: chunks.Map,
+    shard: str,
+    low: Document,
+    high: Document,
+    size: int,
     **more: Any,
 ) -> list[Document]:
     """Return the keys within a range that cut it into parts of a size."""
-    reply = await command_on(member, shard, {
-        "_shardsvrAutoSplit": 1, "ns": found.ns, "keyPattern": found.row["key"],
-        "min": low, "max": high, "bytesMax": size, **more,
-    })
+    reply = await command_on(
+        member,
+        shard,
+        {
+            "_shardsvrAutoSplit": 1,
+            "ns": found.ns,
+            "keyPattern": found.row["key"],
+            "min": low,
+            "max": high,
+            "bytesMax": size,
+            **more,
+        },
+    )
     return [point for point in reply["splitKeys"] if found.key(point) > found.key(low)]
 
 
@@ -242,14 +268,21 @@ async def split_chunk(request: Request) -> Reply:
             raise MongoError(
                 Code.BAD_VALUE,
                 f"new split key {text_of(point)} is a boundary key of existing chunk "
-                f"[{text_of(chunk['min'])}, {text_of(chunk['max'])})"
+                f"[{text_of(chunk['min'])}, {text_of(chunk['max'])})",
             )
     else:
         chunk = chunk_by(found, args)
-        reply = await command_on(member, chunk["shard"], {
-            "_shardsvrMedian": 1, "ns": ns, "keyPattern": found.row["key"],
-            "min": chunk["min"], "max": chunk["max"],
-        })
+        reply = await command_on(
+            member,
+            chunk["shard"],
+            {
+                "_shardsvrMedian": 1,
+                "ns": ns,
+                "keyPattern": found.row["key"],
+                "min": chunk["min"],
+                "max": chunk["max"],
+            },
+        )
         point = reply["median"]
         if point is None:
             raise MongoError(Code.OPERATION_FAILED, "cannot find median in chunk, possibly empty")
@@ -259,10 +292,16 @@ async def split_chunk(request: Request) -> Reply:
         chunk = found.at(point)
         if found.key(chunk["min"]) != found.key(point):
             chunks.split(member, found, chunk, [point])
-    await store.note(member, "split", ns, {
-        "before": {"min": chunk["min"], "max": chunk["max"]},
-        "left": {"min": chunk["min"], "max": point}, "right": {"min": point, "max": chunk["max"]},
-    })
+    await store.note(
+        member,
+        "split",
+        ns,
+        {
+            "before": {"min": chunk["min"], "max": chunk["max"]},
+            "left": {"min": chunk["min"], "max": point},
+            "right": {"min": point, "max": chunk["max"]},
+        },
+    )
     return {}
 
 
@@ -282,8 +321,9 @@ async def merge_chunks(request: Request) -> Reply:
         parts = found.between(bounds[0], bounds[1])
         if not parts or parts[0]["min"] != bounds[0] or parts[-1]["max"] != bounds[1]:
             raise MongoError(
-                Code.ILLEGAL_OPERATION, f"could not merge chunks, collection {ns} has no chunks "
-                f"with exactly the bounds {text_of(bounds[0])} and {text_of(bounds[1])}"
+                Code.ILLEGAL_OPERATION,
+                f"could not merge chunks, collection {ns} has no chunks "
+                f"with exactly the bounds {text_of(bounds[0])} and {text_of(bounds[1])}",
             )
         if len({part["shard"] for part in parts}) > 1:
             raise MongoError(
@@ -318,9 +358,7 @@ def runs_of(owned: list[Document], zones: Zones) -> list[list[Document]]:
         if chunk.get("jumbo"):
             continue
         last = runs[-1][-1] if runs else None
-        if last is not None and last["max"] == chunk["min"] and (
-            zones.of(last) == zones.of(chunk)
-        ):
+        if last is not None and last["max"] == chunk["min"] and (zones.of(last) == zones.of(chunk)):
             runs[-1].append(chunk)
         else:
             runs.append([chunk])
@@ -357,41 +395,76 @@ async def clear_jumbo(request: Request) -> Reply:
 _WHICH: Final = (Field("find", "object"), Field("bounds", "array"))
 COMMANDS = (
     Command(
-        "clearJumboFlag", clear_jumbo, _WHICH, target="string", admin_only=True, writes=True,
-        write_concern=True, help="Let a chunk be moved again.",
+        "clearJumboFlag",
+        clear_jumbo,
+        _WHICH,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Let a chunk be moved again.",
     ),
     Command(
-        "mergeAllChunksOnShard", merge_all,
+        "mergeAllChunksOnShard",
+        merge_all,
         (Field("shard", "string", required=True), Field("maxNumberOfChunksToMerge", "count")),
-        target="string", admin_only=True, writes=True, help="Merge a shard's chunks.",
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Merge a shard's chunks.",
     ),
     Command(
-        "mergeChunks", merge_chunks, (Field("bounds", "array", required=True),),
-        target="string", admin_only=True, writes=True, help="Merge neighbouring chunks.",
+        "mergeChunks",
+        merge_chunks,
+        (Field("bounds", "array", required=True),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Merge neighbouring chunks.",
     ),
     Command(
-        "moveChunk", detached(move_chunk),
+        "moveChunk",
+        detached(move_chunk),
         (
-            *_WHICH, Field("to", "string", required=True), Field("forceJumbo", "safe bool"),
-            Field("waitForDelete", "safe bool"), Field("_waitForDelete", "safe bool"),
-            Field("secondaryThrottle", "safe bool"), Field("_secondaryThrottle", "safe bool"),
+            *_WHICH,
+            Field("to", "string", required=True),
+            Field("forceJumbo", "safe bool"),
+            Field("waitForDelete", "safe bool"),
+            Field("_waitForDelete", "safe bool"),
+            Field("secondaryThrottle", "safe bool"),
+            Field("_secondaryThrottle", "safe bool"),
             Field("maxChunkSizeBytes", "int"),
         ),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Move a chunk to another shard.",
     ),
     Command(
-        "moveRange", detached(move_range),
+        "moveRange",
+        detached(move_range),
         (
-            Field("toShard", "string", required=True), Field("min", "object"),
-            Field("max", "object"), Field("forceJumbo", "safe bool"),
-            Field("waitForDelete", "safe bool"), Field("secondaryThrottle", "safe bool"),
+            Field("toShard", "string", required=True),
+            Field("min", "object"),
+            Field("max", "object"),
+            Field("forceJumbo", "safe bool"),
+            Field("waitForDelete", "safe bool"),
+            Field("secondaryThrottle", "safe bool"),
         ),
-        target="string", admin_only=True, writes=True, write_concern=True,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Move a range to another shard.",
     ),
     Command(
-        "split", split_chunk, (*_WHICH, Field("middle", "object")), target="string",
-        admin_only=True, writes=True, help="Split a chunk.",
+        "split",
+        split_chunk,
+        (*_WHICH, Field("middle", "object")),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Split a chunk.",
     ),
 )

@@ -22,16 +22,22 @@ from psdb_shardsvr.sharding.primary_only import carry_out
 
 _NO_CHUNKS: Final = 4952602
 _ROWS: Final = {
-    "shardDistribution": FieldSet("ShardKeyRange", (
-        Field("shard", "string", required=True), Field("min", "object"), Field("max", "object"),
-    )),
-    "zones": FieldSet("ReshardingZoneType", (
-        Field("zone", "string", required=True), Field("min", "object", required=True),
-        Field("max", "object", required=True),
-    )),
+    "shardDistribution": FieldSet(
+        "ShardKeyRange",
+        (Field("shard", "string", required=True), Field("min", "object"), Field("max", "object")),
+    ),
+    "zones": FieldSet(
+        "ReshardingZoneType",
+        (
+            Field("zone", "string", required=True),
+            Field("min", "object", required=True),
+            Field("max", "object", required=True),
+        ),
+    ),
 }
 _ABORTS: Final = {
-    "abortMoveCollection": "moveCollection", "abortReshardCollection": "reshardCollection",
+    "abortMoveCollection": "moveCollection",
+    "abortReshardCollection": "reshardCollection",
     "abortUnshardCollection": "unshardCollection",
 }
 
@@ -139,7 +145,13 @@ async def clean_up(request: Request) -> Reply:
 
 def _command(name: str, run: Handler, text: str, *fields: Field) -> Command:
     return Command(
-        name, run, fields, target="string", admin_only=True, writes=True, write_concern=True,
+        name,
+        run,
+        fields,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help=text,
     )
 
@@ -149,18 +161,28 @@ COMMANDS = (
     _command("cleanupReshardCollection", clean_up, "See that a resharding has left nothing."),
     _command("commitReshardCollection", commit, "Hold writes back until a resharding is done."),
     _command(
-        "moveCollection", to_one_shard, "Move an unsharded collection.",
+        "moveCollection",
+        to_one_shard,
+        "Move an unsharded collection.",
         Field("toShard", "string", required=True),
     ),
     _command(
-        "reshardCollection", reshard, "Give a collection another shard key.",
-        Field("key", "object", required=True), Field("unique", "safe bool"),
-        Field("collation", "object"), Field("numInitialChunks", "int"), Field("zones", "objects"),
-        Field("shardDistribution", "objects"), Field("forceRedistribution", "bool"),
+        "reshardCollection",
+        reshard,
+        "Give a collection another shard key.",
+        Field("key", "object", required=True),
+        Field("unique", "safe bool"),
+        Field("collation", "object"),
+        Field("numInitialChunks", "int"),
+        Field("zones", "objects"),
+        Field("shardDistribution", "objects"),
+        Field("forceRedistribution", "bool"),
         Field("reshardingUUID", "uuid"),
     ),
     _command(
-        "unshardCollection", to_one_shard, "Gather a collection on one shard.",
+        "unshardCollection",
+        to_one_shard,
+        "Gather a collection on one shard.",
         Field("toShard", "string"),
     ),
 )

@@ -39,11 +39,17 @@ _FOLLOW_SECONDS: Final = 0.1
 _MOVED: Final = 2
 """The first major version: above 1 shards refuse snapshots from before they got their part."""
 _PASSING: Final = (
-    Code.CAPPED_POSITION_LOST, Code.CONFLICTING_OPERATION_IN_PROGRESS, Code.LOCK_BUSY,
+    Code.CAPPED_POSITION_LOST,
+    Code.CONFLICTING_OPERATION_IN_PROGRESS,
+    Code.LOCK_BUSY,
     Code.FAILED_TO_SATISFY_READ_PREFERENCE,
 )
 _KEPT: Final = (
-    "enableAutoMerge", "maxChunkSizeBytes", "noBalance", chunks.PERMITTED, "timeseriesFields",
+    "enableAutoMerge",
+    "maxChunkSizeBytes",
+    "noBalance",
+    chunks.PERMITTED,
+    "timeseriesFields",
 )
 
 
@@ -92,9 +98,11 @@ class Resharding(Coordinator):
         self._transfer = transfer = Transfer(source, attempt, self.document["key"], parts)
         await participants.check_upgraded(self)
         for shard in sorted({source.primary, *transfer.recipients}):
-            await participants.command_on(member, shard, {
-                "_shardsvrReshardBegin": 1, "id": attempt, "ns": self.ns, **definition,
-            })
+            await participants.command_on(
+                member,
+                shard,
+                {"_shardsvrReshardBegin": 1, "id": attempt, "ns": self.ns, **definition},
+            )
         await self._follow(transfer)
         await transfer.give_sessions()  # most of them, while nobody waits
         self._enter("blocking-writes")
@@ -141,8 +149,13 @@ class Resharding(Coordinator):
         member, ns, asked = self.member, self.ns, self.document
         old = store.find(member, "collections", ns) or {"uuid": source.first["uuid"]}
         row: Document = {
-            "_id": ns, **chunks.new_epoch(member), "uuid": attempt, "key": asked["key"],
-            "unique": bool(asked.get("unique")), "noBalance": False, "firstUUID": lineage(old),
+            "_id": ns,
+            **chunks.new_epoch(member),
+            "uuid": attempt,
+            "key": asked["key"],
+            "unique": bool(asked.get("unique")),
+            "noBalance": False,
+            "firstUUID": lineage(old),
             **{name: old[name] for name in _KEPT if name in old},
             **{name: asked[name] for name in ("reshardingUUID", "unsplittable") if name in asked},
         }
@@ -151,18 +164,26 @@ class Resharding(Coordinator):
             for at, part in enumerate(parts)
         ]
         event: Document = {
-            "uuid": old["uuid"], "at": row["timestamp"], "reshardUUID": attempt,
-            "shardKey": row["key"], "oldShardKey": old.get("key", row["key"]), "unique": False,
+            "uuid": old["uuid"],
+            "at": row["timestamp"],
+            "reshardUUID": attempt,
+            "shardKey": row["key"],
+            "oldShardKey": old.get("key", row["key"]),
+            "unique": False,
         }
         self.end_phase(
             [
-                ("collections", row), *(("chunks", chunk) for chunk in made),
+                ("collections", row),
+                *(("chunks", chunk) for chunk in made),
                 *(("tags", tag) for tag in layout.zone_rows(asked)),
                 (routing.OUTCOMES, routing.outcome_row(member, attempt, "committed", ns)),
             ],
             zones.with_chunks(member, ns),
             replacement={
-                "from": temporary_ns(ns, attempt), "to": ns, "uuid": attempt, "event": event,
+                "from": temporary_ns(ns, attempt),
+                "to": ns,
+                "uuid": attempt,
+                "event": event,
             },
         )
 
@@ -188,7 +209,8 @@ class Resharding(Coordinator):
         """Return its own fields of a `currentOp` row."""
         asked = self.document
         return {
-            **super().describe(), "provenance": asked["provenance"],
+            **super().describe(),
+            "provenance": asked["provenance"],
             "originatingCommand": {"reshardCollection": self.ns, "key": asked["key"]},
             "coordinatorState": self._state,
             "totalOperationTimeElapsedSecs": Int64(self.op.elapsed_ms() // 1000),
@@ -214,11 +236,14 @@ def _shape(source: Source) -> list[Any]:
 
 
 RESHARD = Kind(
-    "reshardCollection", "ReshardingCoordinator", store.COORDINATORS,
+    "reshardCollection",
+    "ReshardingCoordinator",
+    store.COORDINATORS,
     (
         Phase("cloning", Resharding.clone, undo=Resharding.rollback, attempts=_ATTEMPTS),
         Phase("committing", Resharding.release),
     ),
-    begin=Resharding.is_needed, make=Resharding,
+    begin=Resharding.is_needed,
+    make=Resharding,
     locks=lambda document: (document["_id"].partition(".")[0], document["_id"]),
 )

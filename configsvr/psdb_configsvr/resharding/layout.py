@@ -67,13 +67,18 @@ def zone_rows(asked: Document) -> list[Document]:
     """Return the zones that are asked for as `config.tags` has them; 2 where they overlap."""
     pattern = KeyPattern(asked["key"])
     key = pattern.bound_key
-    rows = sorted((
-        zones.tag_row(
-            asked["_id"], zones.whole(pattern, one["min"]), zones.whole(pattern, one["max"]),
-            one["zone"],
-        )
-        for one in asked.get("zones", ())
-    ), key=lambda row: key(row["min"]))
+    rows = sorted(
+        (
+            zones.tag_row(
+                asked["_id"],
+                zones.whole(pattern, one["min"]),
+                zones.whole(pattern, one["max"]),
+                one["zone"],
+            )
+            for one in asked.get("zones", ())
+        ),
+        key=lambda row: key(row["min"]),
+    )
     if any(key(row["min"]) >= key(row["max"]) for row in rows):
         raise MongoError(Code.BAD_VALUE, "The min of a zone range must be below its max")
     if any(key(row["max"]) > key(following["min"]) for row, following in pairwise(rows)):

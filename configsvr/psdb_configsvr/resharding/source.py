@@ -70,10 +70,18 @@ class Source:
         """Give a key's values in a share of a shard's documents, in the order of insertion."""
         after = 0
         while after is not None:
-            reply = await command_on(self.member, shard, {
-                "_shardsvrSampleKeys": 1, "ns": self.ns, "uuid": self.first["uuid"],
-                "key": pattern.spec, "rate": rate, "after": after,
-            })
+            reply = await command_on(
+                self.member,
+                shard,
+                {
+                    "_shardsvrSampleKeys": 1,
+                    "ns": self.ns,
+                    "uuid": self.first["uuid"],
+                    "key": pattern.spec,
+                    "rate": rate,
+                    "after": after,
+                },
+            )
             after = reply["after"]
             yield reply["values"]
 
@@ -81,15 +89,19 @@ class Source:
         """Return the places that about so many documents have under a key."""
         rate = size / max(1, self.total("count"))
         return [
-            pattern.place(values) for shard in self.parts
-            async for batch in self.values(shard, pattern, rate) for values in batch
+            pattern.place(values)
+            for shard in self.parts
+            async for batch in self.values(shard, pattern, rate)
+            for values in batch
         ]
 
     async def make_part(self, shard: str) -> None:
         """See that a shard has the collection, if only an empty one."""
-        await command_on(self.member, shard, {
-            "_shardsvrMakePart": 1, "ns": self.ns, "uuid": self.first["uuid"], **self.definition,
-        })
+        await command_on(
+            self.member,
+            shard,
+            {"_shardsvrMakePart": 1, "ns": self.ns, "uuid": self.first["uuid"], **self.definition},
+        )
 
 
 def ownership(member: Member, ns: str) -> dict[str, Document]:

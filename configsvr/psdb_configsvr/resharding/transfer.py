@@ -46,18 +46,33 @@ class Transfer:
     async def _bring(self, donor: str) -> Document:
         source = self._source
         plan = {**self._plan, "owned": source.owned[donor]} if source.owned else self._plan
-        reply = await command_on(self._member, donor, {
-            "_shardsvrReshardRead": 1, "ns": source.ns, "uuid": source.first["uuid"], "plan": plan,
-            "position": self._positions.get(donor),
-        })
+        reply = await command_on(
+            self._member,
+            donor,
+            {
+                "_shardsvrReshardRead": 1,
+                "ns": source.ns,
+                "uuid": source.first["uuid"],
+                "plan": plan,
+                "position": self._positions.get(donor),
+            },
+        )
         parts, changed = {part.pop("shard"): part for part in reply["parts"]}, reply["changed"]
         self._number += 1
         for shard in self.recipients if changed else parts:
             part = parts.get(shard, {"origins": [], "documents": b""})
-            await command_on(self._member, shard, {
-                "_shardsvrReshardTake": 1, "id": self._id, "number": self._number, "donor": donor,
-                "changed": changed, **part,
-            })
+            await command_on(
+                self._member,
+                shard,
+                {
+                    "_shardsvrReshardTake": 1,
+                    "id": self._id,
+                    "number": self._number,
+                    "donor": donor,
+                    "changed": changed,
+                    **part,
+                },
+            )
             self._documents += len(set(part["origins"]).difference(changed))
             self._bytes += len(part["documents"])
         self._changes += len(changed)
@@ -83,8 +98,10 @@ class Transfer:
         total, seconds = self._source.total, self._member.world.clock.monotonic() - self._began
         left = 0 if self.cloned else max(0, total("size") - self._bytes)
         figures = {
-            "approxDocumentsToCopy": total("count"), "documentsCopied": self._documents,
-            "approxBytesToCopy": total("size"), "bytesCopied": self._bytes,
+            "approxDocumentsToCopy": total("count"),
+            "documentsCopied": self._documents,
+            "approxBytesToCopy": total("size"),
+            "bytesCopied": self._bytes,
             "oplogEntriesApplied": self._changes,
         }
         if self._bytes:

@@ -70,8 +70,5 @@ def compile_counted(
     operand = compile_expression(fields["input"], ctx)
     values = values_of(operand)
     return Accumulator(
-        name,
-        argument,
-        lambda: StateColumn(lambda group: new(count(group)), values),
-        (operand,),
+        name, argument, lambda: StateColumn(lambda group: new(count(group)), values), (operand,)
     )

@@ -83,8 +83,7 @@ def check_method(name: str, spec: dict[str, Any]) -> None:
         )
     if method != "approximate":
         raise MongoError(
-            Code.BAD_VALUE,
-            "Currently only 'approximate' can be used as percentile 'method'.",
+            Code.BAD_VALUE, "Currently only 'approximate' can be used as percentile 'method'."
         )
 
 
@@ -141,7 +140,4 @@ def _quantiles(name: str) -> Callable[[Any, CompileContext], Accumulator]:
     return compile_quantiles
 
 
-ACCUMULATORS: Final = {
-    "$median": _quantiles("$median"),
-    "$percentile": _quantiles("$percentile"),
-}
+ACCUMULATORS: Final = {"$median": _quantiles("$median"), "$percentile": _quantiles("$percentile")}

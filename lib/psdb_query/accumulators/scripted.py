@@ -88,8 +88,7 @@ def _parse(argument: Any, ctx: CompileContext) -> dict[str, str]:
     """Check the specification; return the sources of its functions."""
     if type(argument) is not dict:
         raise MongoError(
-            4544703,
-            f"$accumulator expects an object as an argument; found: {type_name(argument)}",
+            4544703, f"$accumulator expects an object as an argument; found: {type_name(argument)}"
         )
     sources: dict[str, str] = {}
     for field, value in argument.items():

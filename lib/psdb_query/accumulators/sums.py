@@ -360,8 +360,4 @@ def _compile_count(argument: Any, _ctx: CompileContext) -> Accumulator:
     return simple("$count", argument, constant(1), lambda _values: CountColumn(1))
 
 
-ACCUMULATORS: Final = {
-    "$avg": _compile_avg,
-    "$count": _compile_count,
-    "$sum": _compile_sum,
-}
+ACCUMULATORS: Final = {"$avg": _compile_avg, "$count": _compile_count, "$sum": _compile_sum}

@@ -189,9 +189,7 @@ def project(node: tree.Node, path: str) -> tree.Node | None:
 
 
 def _rebuilt(
-    node: tree.And | tree.Or,
-    parts: Sequence[tree.Node | None],
-    make: type[tree.And | tree.Or],
+    node: tree.And | tree.Or, parts: Sequence[tree.Node | None], make: type[tree.And | tree.Or]
 ) -> tree.Node | None:
     if all(part is child for part, child in zip(parts, node.children, strict=True)):
         return node

@@ -22,11 +22,7 @@ _STRENGTHS: Final = (
     _VALUE.QUATERNARY,
     _VALUE.IDENTICAL,
 )
-_CASE_FIRST: Final = {
-    "lower": _VALUE.LOWER_FIRST,
-    "off": _VALUE.OFF,
-    "upper": _VALUE.UPPER_FIRST,
-}
+_CASE_FIRST: Final = {"lower": _VALUE.LOWER_FIRST, "off": _VALUE.OFF, "upper": _VALUE.UPPER_FIRST}
 _ALTERNATE: Final = {"non-ignorable": _VALUE.NON_IGNORABLE, "shifted": _VALUE.SHIFTED}
 
 

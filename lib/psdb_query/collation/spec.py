@@ -60,7 +60,8 @@ class Collation:
         if not spec:
             return None
         values = {
-            name: _read_field(name, value) for name, value in spec.items()
+            name: _read_field(name, value)
+            for name, value in spec.items()
             if value is not None or name not in _FIELD_TYPES or name == "backwards"
         }
         if "locale" not in values:

@@ -85,13 +85,7 @@ def _after(base: str, letters: str) -> Places:
     return {letter: (base, 1 + index) for index, letter in enumerate(letters)}
 
 
-_NORDIC: Final[Places] = {
-    "ä": ("z", 1),
-    "å": ("z", 3),
-    "æ": ("z", 1),
-    "ö": ("z", 2),
-    "ø": ("z", 2),
-}
+_NORDIC: Final[Places] = {"ä": ("z", 1), "å": ("z", 3), "æ": ("z", 1), "ö": ("z", 2), "ø": ("z", 2)}
 _SWEDISH: Final[Places] = {
     "ä": ("z", 2),
     "å": ("z", 1),
@@ -99,12 +93,7 @@ _SWEDISH: Final[Places] = {
     "ö": ("z", 3),
     "ø": ("z", 3),
 }
-_CROATIAN: Final[Places] = {
-    **_after("c", "čć"),
-    "đ": ("d", 1),
-    "š": ("s", 1),
-    "ž": ("z", 1),
-}
+_CROATIAN: Final[Places] = {**_after("c", "čć"), "đ": ("d", 1), "š": ("s", 1), "ž": ("z", 1)}
 _CZECH: Final[Places] = {"č": ("c", 1), "ř": ("r", 1), "š": ("s", 1), "ž": ("z", 1)}
 _TURKISH: Final[Places] = {
     "ç": ("c", 1),
@@ -129,10 +118,7 @@ TAILORINGS: Final[dict[str, Places]] = {
         "ŭ": ("u", 1),
     },
     "es": {"ñ": ("n", 1)},
-    "et": {
-        **_after("s", "šzž"),
-        **_after("w", "õäöü"),
-    },
+    "et": {**_after("s", "šzž"), **_after("w", "õäöü")},
     "fi": _SWEDISH,
     "fil": {"ñ": ("n", 1)},
     "fo": _NORDIC,
@@ -177,13 +163,7 @@ TAILORINGS: Final[dict[str, Places]] = {
     "sq": {"ç": ("c", 1), "ë": ("e", 1)},
     "sv": _SWEDISH,
     "tr": _TURKISH,
-    "vi": {
-        **_after("a", "ăâ"),
-        "đ": ("d", 1),
-        "ê": ("e", 1),
-        **_after("o", "ôơ"),
-        "ư": ("u", 1),
-    },
+    "vi": {**_after("a", "ăâ"), "đ": ("d", 1), "ê": ("e", 1), **_after("o", "ôơ"), "ư": ("u", 1)},
 }
 
 CONTRACTIONS: Final[dict[str, Places]] = {

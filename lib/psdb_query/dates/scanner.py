@@ -36,7 +36,8 @@ _PARTS: Final = {
     "YEAR": "(?:[0-9]{1,4})",
     "SUFFIX": "(?:st|nd|rd|th)?",
     "ABBR": "(?:" + "|".join(["sept", *(name[:3] for name in MONTHS)]) + ")",
-    "NAME": "(?:" + "|".join([*MONTHS, "sept", *(name[:3] for name in MONTHS)])
+    "NAME": "(?:"
+    + "|".join([*MONTHS, "sept", *(name[:3] for name in MONTHS)])
     + "|(?-i:VIII|XII|III|VII|IX|IV|VI|XI|II|X|V|I))",
     "OFFSET": "(?:(?:GMT)?[+-](?:HOURLZ:MINUTELZ:SECONDLZ|HOURLZMINUTELZSECONDLZ"
     "|HOUR(?::?MINUTE)?))",

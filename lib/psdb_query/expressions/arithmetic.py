@@ -380,11 +380,7 @@ def _sigmoid(value: Any) -> Any:
     return _divide(1, numeric.add(1, _exp(numeric.multiply(-1, value))))
 
 
-def _logarithm(
-    name: str,
-    code: int,
-    of_double: Callable[[float], float],
-) -> Callable[[Any], Any]:
+def _logarithm(name: str, code: int, of_double: Callable[[float], float]) -> Callable[[Any], Any]:
     def apply(value: Any) -> Any:
         if type(value) is Decimal128:
             number = numeric.decimal_of(value)
@@ -455,8 +451,7 @@ def _place(name: str, given: Any) -> int:
         raise MongoError(51082, f"precision argument to  {name} must be a integral value")
     if not -20 <= digits <= 100:
         raise MongoError(
-            51083,
-            f"cannot apply {name} with precision value {digits} value must be in [-20, 100]",
+            51083, f"cannot apply {name} with precision value {digits} value must be in [-20, 100]"
         )
     return digits
 

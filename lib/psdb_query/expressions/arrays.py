@@ -86,8 +86,7 @@ def _compile_concat(spec: Any, ctx: CompileContext) -> Expr:
 def _size(array: Any) -> int:
     if type(array) is not list:
         raise MongoError(
-            17124,
-            f"The argument to $size must be an array, but was of type: {type_name(array)}",
+            17124, f"The argument to $size must be an array, but was of type: {type_name(array)}"
         )
     return len(array)
 
@@ -139,8 +138,7 @@ def _compile_slice(spec: Any, ctx: CompileContext) -> Expr:
 def _slice_number(value: Any, which: str, code: int, demand: str) -> int:
     if not is_number(value):
         raise MongoError(
-            code,
-            f"{which} argument to $slice must {demand}, but is of type: {type_name(value)}",
+            code, f"{which} argument to $slice must {demand}, but is of type: {type_name(value)}"
         )
     number = as_int32(value)
     if number is None:

@@ -123,9 +123,7 @@ def _compile_switch(spec: Any, ctx: CompileContext) -> Expr:
     return derive(evaluate, parts if default is None else [*parts, default])
 
 
-def _branches(
-    specs: Any, ctx: CompileContext
-) -> tuple[list[tuple[Expr, Expr]], Expr | None]:
+def _branches(specs: Any, ctx: CompileContext) -> tuple[list[tuple[Expr, Expr]], Expr | None]:
     """Compile the branches that can be taken, and what is taken where none of them is, if known."""
     if type(specs) is not list:
         raise MongoError(

@@ -232,8 +232,7 @@ def _text_of_binary(value: Any, target: Target) -> str:
 def _required_format(source: str, target_type: str, target: Target) -> str:
     if target.form is None:
         raise MongoError(
-            4341115,
-            f"Format must be speficied when converting from '{source}' to '{target_type}'",
+            4341115, f"Format must be speficied when converting from '{source}' to '{target_type}'"
         )
     form: str = target.form
     return form
@@ -338,10 +337,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
             value, lambda text: Int64(read_integer(text, *_LONG_BOUNDS))
         ),
     },
-    "objectId": {
-        "objectId": _same,
-        "string": _object_id_of_text,
-    },
+    "objectId": {"objectId": _same, "string": _object_id_of_text},
     "string": {
         "binData": _text_of_binary,
         "bool": lambda value, _target: "true" if value else "false",

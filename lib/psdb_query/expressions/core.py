@@ -135,8 +135,7 @@ def _operator_of(spec: dict[str, Any], ctx: CompileContext) -> tuple[Operator, A
     operator = find_operator(name)
     if ctx.api_strict and not operator.api_v1:
         raise MongoError(
-            Code.API_STRICT_ERROR,
-            f"{name} is not allowed with 'apiStrict: true' in API Version 1",
+            Code.API_STRICT_ERROR, f"{name} is not allowed with 'apiStrict: true' in API Version 1"
         )
     return operator, argument
 
@@ -430,8 +429,7 @@ def compile_args(
     count = len(operands)
     if least == most and count != least:
         raise MongoError(
-            16020,
-            f"Expression {name} takes exactly {least} arguments. {count} were passed in.",
+            16020, f"Expression {name} takes exactly {least} arguments. {count} were passed in."
         )
     if count < least or (most is not None and count > most):
         limit = "no limit" if most is None else str(most)
@@ -540,8 +538,7 @@ class Named(Struct, frozen=True):
         code, message = complaint
         shown = text_of(value) if "{value}" in message else ""
         return MongoError(
-            code,
-            message.format(name=self.name, field=name, type=type_name(value), value=shown),
+            code, message.format(name=self.name, field=name, type=type_name(value), value=shown)
         )
 
     def read(self, spec: Any) -> Iterator[tuple[str, Any]]:

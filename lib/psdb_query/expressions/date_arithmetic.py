@@ -35,12 +35,7 @@ from psdb_query.expressions.date_values import (
     within_range,
 )
 
-_FIXED_MS: Final = {
-    "hour": MS_HOUR,
-    "millisecond": 1,
-    "minute": MS_MINUTE,
-    "second": MS_SECOND,
-}
+_FIXED_MS: Final = {"hour": MS_HOUR, "millisecond": 1, "minute": MS_MINUTE, "second": MS_SECOND}
 """Units that are the same length everywhere."""
 _DAYS: Final = {"day": 1, "week": 7}
 _MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}

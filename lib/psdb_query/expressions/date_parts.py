@@ -160,8 +160,17 @@ _FROM_PARTS: Final = Named(
     not_object=(40519, "{name} only supports an object as its argument"),
     unknown=(40518, "Unrecognized argument to {name}: {field}"),
     order=(
-        "timezone", "isoDayOfWeek", "isoWeek", "isoWeekYear", "millisecond", "second", "minute",
-        "hour", "day", "month", "year",
+        "timezone",
+        "isoDayOfWeek",
+        "isoWeek",
+        "isoWeekYear",
+        "millisecond",
+        "second",
+        "minute",
+        "hour",
+        "day",
+        "month",
+        "year",
     ),
 )
 _YEAR_ERRORS: Final = {"isoWeekYear": 31095, "year": 40523}

@@ -31,8 +31,12 @@ _RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 _MATCH_BYTES: Final = 100
 """What one match costs besides its text."""
 _LETTERS: Final = (
-    ("i", re.IGNORECASE), ("l", re.LOCALE), ("m", re.MULTILINE), ("s", re.DOTALL),
-    ("u", re.UNICODE), ("x", re.VERBOSE),
+    ("i", re.IGNORECASE),
+    ("l", re.LOCALE),
+    ("m", re.MULTILINE),
+    ("s", re.DOTALL),
+    ("u", re.UNICODE),
+    ("x", re.VERBOSE),
 )
 """Option letters and the flags by which PyMongo's `Regex` keeps them."""
 
@@ -148,8 +152,7 @@ def _find_all(compiled: CompiledRegex | None, text: str | None) -> list[dict[str
         size += _MATCH_BYTES + 4 * (match.end() - match.start())
         if size > _RESULT_BYTES_MAX:
             raise MongoError(
-                51151,
-                "$regexFindAll: the size of buffer to store output exceeded the 64MB limit",
+                51151, "$regexFindAll: the size of buffer to store output exceeded the 64MB limit"
             )
         found.append(_described(match))
         start = match.end() + (match.end() == match.start())

@@ -40,8 +40,7 @@ def _sorted_values(elements: _Keyed) -> list[Any]:
 
 def _not_array(code: int, name: str, value: Any) -> MongoError:
     return MongoError(
-        code,
-        f"All operands of {name} must be arrays. One argument is of type: {type_name(value)}",
+        code, f"All operands of {name} must be arrays. One argument is of type: {type_name(value)}"
     )
 
 

@@ -162,8 +162,7 @@ def _substr_bytes(values: list[Any]) -> str:
     end = len(raw) if count < 0 else first + count
     if _continues(raw, first):
         raise MongoError(
-            28656,
-            "$substrBytes:  Invalid range, starting index is a UTF-8 continuation byte.",
+            28656, "$substrBytes:  Invalid range, starting index is a UTF-8 continuation byte."
         )
     if _continues(raw, end):
         raise MongoError(

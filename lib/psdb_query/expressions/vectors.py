@@ -62,7 +62,8 @@ def _parse(name: str, spec: Any) -> tuple[list[Any], bool]:
 
 
 def _similarity(
-    name: str, measure: Callable[[Vector, Vector], float],
+    name: str,
+    measure: Callable[[Vector, Vector], float],
     score: Callable[[float], float] = lambda value: (1 + value) / 2,
 ) -> Operator:
     def compile_similarity(spec: Any, ctx: CompileContext) -> Expr:

@@ -130,7 +130,10 @@ def _any_of(sieves: list[Sieve]) -> Sieve:
 
 
 _JOINS: Final[dict[type, Callable[[list[Sieve]], Sieve]]] = {
-    tree.And: _all_of, tree.Nor: _none_of, tree.Not: _none_of, tree.Or: _any_of,
+    tree.And: _all_of,
+    tree.Nor: _none_of,
+    tree.Not: _none_of,
+    tree.Or: _any_of,
 }
 
 

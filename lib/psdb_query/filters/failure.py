@@ -153,11 +153,7 @@ def _write_expr(node: tree.ExprNode, case: _Case, inverted: bool) -> Document:
         return {
             **out,
             "reason": "failed to evaluate aggregation expression",
-            "details": {
-                "code": error.code,
-                "codeName": error.code_name,
-                "errmsg": error.message,
-            },
+            "details": {"code": error.code, "codeName": error.code_name, "errmsg": error.message},
         }
     out["reason"] = "expression did match" if inverted else "expression did not match"
     out["expressionResult"] = None if result is MISSING else result
@@ -213,9 +209,7 @@ class _Words(Struct, frozen=True):
 
 _NUMBER_NAMES: Final = ("decimal", "double", "int", "long")
 _ELEM_MATCH: Final = _Words(
-    "array did not satisfy the child predicate",
-    "array did satisfy the child predicate",
-    ("array",),
+    "array did not satisfy the child predicate", "array did satisfy the child predicate", ("array",)
 )
 _GEOMETRY: Final = ("array", "object")
 

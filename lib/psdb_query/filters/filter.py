@@ -110,6 +110,7 @@ class Filter:
 
     def with_text(self, test: Callable[[Document], bool]) -> Filter:
         """Return the filter with a test of documents for its `$text`."""
+
         def tested(node: tree.Text) -> tree.Node:
             return replace(node, test=test)
 

@@ -30,7 +30,8 @@ _STRINGS: Final = frozenset({str})
 _COMPARABLE: Final = PLAIN_NUMBERS | _STRINGS | _NOTHING
 """Among these Python's equality and hashes are BSON's, NaN aside."""
 _KEYS: Final[dict[type, Callable[[Any], Any]]] = {
-    DatetimeMS: milliseconds, ObjectId: attrgetter("binary"),
+    DatetimeMS: milliseconds,
+    ObjectId: attrgetter("binary"),
 }
 
 
@@ -43,7 +44,8 @@ def _compare(node: tree.Compare, ctx: CompileContext) -> Kernel | None:
         key = _KEYS[kind]
         return lambda column: (
             map(relation, map(key, column.values), repeat(key(operand)))
-            if column.kinds == {kind} else None
+            if column.kinds == {kind}
+            else None
         )
     if not _is_comparable(operand, ctx):
         return None
@@ -101,5 +103,8 @@ def _pattern(node: tree.Regex, _ctx: CompileContext) -> Kernel:
 
 
 KERNELS: Final[dict[type, Callable[[Any, CompileContext], Kernel | None]]] = {
-    tree.Compare: _compare, tree.Exists: _exists, tree.In: _among, tree.Regex: _pattern,
+    tree.Compare: _compare,
+    tree.Exists: _exists,
+    tree.In: _among,
+    tree.Regex: _pattern,
 }

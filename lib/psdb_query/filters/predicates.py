@@ -143,9 +143,7 @@ def _same(operand: Any) -> Test:
 
 def _date(op: CompareOp, operand_ms: int) -> Test:
     relation = RELATIONS[op]
-    return lambda value: (
-        value.__class__ is DatetimeMS and relation(milliseconds(value), operand_ms)
-    )
+    return lambda value: value.__class__ is DatetimeMS and relation(milliseconds(value), operand_ms)
 
 
 # `int(value)` would call a method written in Python for each document.

@@ -51,9 +51,7 @@ class FlatPolygon(Struct, frozen=True):
         inside = False
         x1, y1 = self.points[0]
         for x2, y2 in (*self.points[1:], self.points[0]):
-            if point in ((x1, y1), (x2, y2)) or (
-                y1 == y2 == y and min(x1, x2) <= x <= max(x1, x2)
-            ):
+            if point in ((x1, y1), (x2, y2)) or (y1 == y2 == y and min(x1, x2) <= x <= max(x1, x2)):
                 return True
             if min(y1, y2) < y <= max(y1, y2) and x <= max(x1, x2):
                 if x1 == x2 == x:

@@ -45,11 +45,7 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     def explain(value: Any) -> Document:
         return {
             "propertiesNotSatisfied": [
-                {
-                    "propertyName": name,
-                    **schema.labels(),
-                    "details": schema.broken(value[name]),
-                }
+                {"propertyName": name, **schema.labels(), "details": schema.broken(value[name])}
                 for name, schema in pairs
                 if name in value and not schema.validates(value[name])
             ]
@@ -399,10 +395,7 @@ def combination_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     def explain(value: Any) -> Document:
         matching = [i for i, schema in enumerate(schemas) if schema.validates(value)]
         if keyword == "oneOf" and matching:
-            return {
-                "reason": "more than one subschema matched",
-                "matchingSchemaIndexes": matching,
-            }
+            return {"reason": "more than one subschema matched", "matchingSchemaIndexes": matching}
         return {
             "schemasNotSatisfied": [
                 {"index": index, **schema.labels(), "details": schema.broken(value)}

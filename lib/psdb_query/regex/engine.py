@@ -71,7 +71,14 @@ class CompiledRegex:
     """
 
     __slots__ = (
-        "_find", "is_bounded", "literal", "options", "pattern", "prefix", "prefix_is_all", "test",
+        "_find",
+        "is_bounded",
+        "literal",
+        "options",
+        "pattern",
+        "prefix",
+        "prefix_is_all",
+        "test",
     )
 
     def __init__(self, pattern: str, options: str) -> None:
@@ -95,9 +102,7 @@ class CompiledRegex:
         """
         return self._find(text, start)
 
-    def _tester(
-        self, literal: str | None, search: Search
-    ) -> Callable[[str], bool]:
+    def _tester(self, literal: str | None, search: Search) -> Callable[[str], bool]:
         if literal is not None:
             return lambda text: literal in text
         if self.prefix and self.prefix_is_all:

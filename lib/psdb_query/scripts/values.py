@@ -68,9 +68,7 @@ def _binary(value: bytes) -> Any:
 
 def _regex(value: Any) -> Any:
     pattern, options = regex_options(value)
-    return {
-        "$": "r", "v": pattern, "o": "".join(one for one in options if one in "imsu"),
-    }
+    return {"$": "r", "v": pattern, "o": "".join(one for one in options if one in "imsu")}
 
 
 _TO: Final[dict[type, Callable[[Any], Any]]] = {
@@ -120,7 +118,11 @@ def _date(value: Any) -> DatetimeMS:
 
 
 _FLAGS: Final = {
-    "i": re.IGNORECASE, "m": re.MULTILINE, "s": re.DOTALL, "u": re.UNICODE, "x": re.VERBOSE,
+    "i": re.IGNORECASE,
+    "m": re.MULTILINE,
+    "s": re.DOTALL,
+    "u": re.UNICODE,
+    "x": re.VERBOSE,
 }
 
 

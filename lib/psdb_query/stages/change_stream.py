@@ -98,7 +98,9 @@ class ChangeStreamStage(Stage):
 def is_change_stream(pipeline: Any) -> bool:
     """Tell whether a pipeline as it was given is that of a change stream."""
     return (
-        type(pipeline) is list and bool(pipeline) and type(pipeline[0]) is dict
+        type(pipeline) is list
+        and bool(pipeline)
+        and type(pipeline[0]) is dict
         and NAME in pipeline[0]
     )
 
@@ -131,11 +133,20 @@ def _parse(spec: Any, context: StageContext) -> list[Stage]:
     database, collection = _namespace(spec, context)
     after = _token(spec)
     start = spec.get("startAtOperationTime")
-    return [ChangeStreamStage(spec, ChangeStream(
-        database, collection, spec.get("fullDocument", "default"),
-        spec.get("fullDocumentBeforeChange", "off"), bool(spec.get("showExpandedEvents")), after,
-        None if start is None else start.time << 32 | start.inc,
-    ))]
+    return [
+        ChangeStreamStage(
+            spec,
+            ChangeStream(
+                database,
+                collection,
+                spec.get("fullDocument", "default"),
+                spec.get("fullDocumentBeforeChange", "off"),
+                bool(spec.get("showExpandedEvents")),
+                after,
+                None if start is None else start.time << 32 | start.inc,
+            ),
+        )
+    ]
 
 
 def _namespace(spec: Document, context: StageContext) -> tuple[str | None, str | None]:

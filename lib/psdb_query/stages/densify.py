@@ -303,9 +303,7 @@ def _parse_densify(spec: Any, context: StageContext) -> list[Stage]:
             "One cannot specify the bounds as 'partition' without specifying a non-empty array of "
             "partitionByFields. You may have meant to specify 'full' bounds.",
         )
-    stage = DensifyStage(
-        spec, spec["field"], partition, range_, context.expressions.collation
-    )
+    stage = DensifyStage(spec, spec["field"], partition, range_, context.expressions.collation)
     return [*stage.sort_stages(context), stage]
 
 

@@ -41,7 +41,10 @@ _COLL_STATS: Final = {
     "targetAllNodes": _BOOL,
 }
 _STORAGE: Final = {
-    "freeStorage": _NUMBER, "numericOnly": _BOOL, "scale": _NUMBER, "verbose": _BOOL,
+    "freeStorage": _NUMBER,
+    "numericOnly": _BOOL,
+    "scale": _NUMBER,
+    "verbose": _BOOL,
     "waitForLock": _BOOL,
 }
 
@@ -101,8 +104,7 @@ def _parse_list_sessions(spec: Any, context: StageContext) -> list[Stage]:
     stages = _sessions("$listSessions")(spec, context)
     if (context.database, context.collection) != ("config", "system.sessions"):
         raise MongoError(
-            Code.INVALID_NAMESPACE,
-            "$listSessions may only be run against config.system.sessions",
+            Code.INVALID_NAMESPACE, "$listSessions may only be run against config.system.sessions"
         )
     return stages
 
@@ -111,8 +113,14 @@ def _parse_list_sessions(spec: Any, context: StageContext) -> list[Stage]:
 
 _CURRENT_OP: Final = dict.fromkeys(
     (
-        "allUsers", "backtrace", "idleConnections", "idleCursors", "idleSessions", "localOps",
-        "targetAllNodes", "truncateOps",
+        "allUsers",
+        "backtrace",
+        "idleConnections",
+        "idleCursors",
+        "idleSessions",
+        "localOps",
+        "targetAllNodes",
+        "truncateOps",
     ),
     _BOOL,
 )
@@ -142,9 +150,7 @@ def _parse_plan_cache_stats(spec: Any, context: StageContext) -> list[Stage]:
                 f"{name}",
             )
         if type(value) is not bool:
-            raise MongoError(
-                13111, f"wrong type for field (allHosts) {type_name(value)} != bool"
-            )
+            raise MongoError(13111, f"wrong type for field (allHosts) {type_name(value)} != bool")
     return [ServerStage("$planCacheStats", options, context)]
 
 

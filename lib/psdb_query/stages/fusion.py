@@ -132,13 +132,16 @@ def _fused(
         group[name] = {"$max": f"${name}"}
         scores.append({"$ifNull": [f"${name}.score", 0]})
         told.append({"$ifNull": [f"${name}.details", part.absent]})
-    return unwrapped([
-        *stages,
-        {"$group": group},
-        {"$set": {"scores": scores}},
-        {"$set": {"score": score, "details": details and {**details, "details": told}}},
-        {"$sort": {"score": -1, "_id": 1}},
-    ], context)
+    return unwrapped(
+        [
+            *stages,
+            {"$group": group},
+            {"$set": {"scores": scores}},
+            {"$set": {"score": score, "details": details and {**details, "details": told}}},
+            {"$sort": {"score": -1, "_id": 1}},
+        ],
+        context,
+    )
 
 
 def _ranked(name: str, search: list[Document], weight: float) -> Part:
@@ -158,8 +161,10 @@ def _parse_rank_fusion(spec: Any, context: StageContext) -> list[Stage]:
         "$rankFusion.input", spec["input"], {"pipelines": ("object",)}, ("pipelines",)
     )["pipelines"]
     combination = read_object(
-        "$rankFusion.combination", spec.get("combination", {"weights": {}}),
-        {"weights": ("object",)}, ("weights",),
+        "$rankFusion.combination",
+        spec.get("combination", {"weights": {}}),
+        {"weights": ("object",)},
+        ("weights",),
     )
     weights = _weights(_RANKS, searches, combination["weights"])
     parts = [_ranked(name, searches[name], weight) for name, weight in weights.items()]
@@ -201,11 +206,14 @@ def _combination(spec: Document, names: list[str]) -> tuple[Any, Document]:
 def _parse_score_fusion(spec: Any, context: StageContext) -> list[Stage]:
     spec = _read(_SCORES, spec, context)
     given = read_object(
-        "$scoreFusion.input", spec["input"],
-        {"normalization": ("string",), "pipelines": ("object",)}, ("pipelines", "normalization"),
+        "$scoreFusion.input",
+        spec["input"],
+        {"normalization": ("string",), "pipelines": ("object",)},
+        ("pipelines", "normalization"),
     )
     combination = read_object(
-        "$scoreFusion.combination", spec.get("combination", {}),
+        "$scoreFusion.combination",
+        spec.get("combination", {}),
         {"expression": (), "method": ("string",), "weights": ("object",)},
     )
     searches, normalization = given["pipelines"], given["normalization"]
@@ -214,7 +222,8 @@ def _parse_score_fusion(spec: Any, context: StageContext) -> list[Stage]:
     parts = [_scored(name, searches[name], weight, normalize) for name, weight in weights.items()]
     score, told = _combination(combination, list(weights))
     details = {
-        "description": "the scores of the pipelines, combined", "normalization": normalization,
+        "description": "the scores of the pipelines, combined",
+        "normalization": normalization,
         "combination": told,
     }
     return _fused(parts, score, details if spec.get("scoreDetails") else None, context)

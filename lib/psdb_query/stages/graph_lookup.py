@@ -153,9 +153,7 @@ class _Graph:
         return self.table.find(list(frontier))
 
     async def _fetch(self, values: list[Any]) -> Batch | None:
-        found = await self.foreign.lookup(
-            self.stage.connect_to, values, self.collation
-        )
+        found = await self.foreign.lookup(self.stage.connect_to, values, self.collation)
         restrict = self.stage.restrict
         if found is None or restrict is None:
             return found

@@ -20,8 +20,12 @@ from psdb_query.stages.unwind import UnwindStage, remove_at, set_at
 
 _AT_ONCE_MAX: Final = 4 * BATCH_DOCUMENTS
 _FIELDS: Final[dict[str, tuple[str, ...]]] = {
-    "as": ("string",), "foreignField": ("string",), "from": (), "let": ("object",),
-    "localField": ("string",), "pipeline": (),
+    "as": ("string",),
+    "foreignField": ("string",),
+    "from": (),
+    "let": ("object",),
+    "localField": ("string",),
+    "pipeline": (),
 }
 
 

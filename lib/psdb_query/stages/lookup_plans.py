@@ -186,9 +186,7 @@ class EqualityJoin(Join):
             if self._looked_up_bytes > self._run.memory_bytes:
                 self._looked_up, self._looked_up_bytes = {}, 0
                 return await self._by_index(values, wanted)
-            found = await self._foreign.lookup(
-                self._path, list(missing.values()), self._collation
-            )
+            found = await self._foreign.lookup(self._path, list(missing.values()), self._collation)
             if found is None:
                 return None
             table = HashTable(self._path, self._collation)

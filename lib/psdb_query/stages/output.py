@@ -151,7 +151,12 @@ class MergeTarget(Struct, frozen=True):
             values |= {name: expr.evaluate(doc, env) for name, expr in self.let.items()}
             constants = {name: value for name, value in values.items() if value is not MISSING}
         return MergeStatement(
-            "update", doc, query, update, constants, self.when_not_matched == "insert",
+            "update",
+            doc,
+            query,
+            update,
+            constants,
+            self.when_not_matched == "insert",
             self.when_not_matched == "fail",
         )
 
@@ -253,8 +258,7 @@ def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
         return [OutStage(spec, OutTarget(*_named(context.database, spec, "$out")))]
     if type(spec) is not dict:
         raise MongoError(
-            16990,
-            f"$out only supports a string or object argument, but found {type_name(spec)}",
+            16990, f"$out only supports a string or object argument, but found {type_name(spec)}"
         )
     fields = {"db": ("string",), "coll": ("string",), "timeseries": ("object",)}
     spec = _without_nulls(spec, *fields)
@@ -280,7 +284,8 @@ def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
 def _without_nulls(spec: Document, *names: str) -> Document:
     """Leave out the options (those that are named, or any) that are null: they are not given."""
     return {
-        name: value for name, value in spec.items()
+        name: value
+        for name, value in spec.items()
         if value is not None or (names and name not in names)
     }
 
@@ -289,7 +294,9 @@ def _named(database: str, collection: str, stage: str) -> tuple[str, str]:
     """Return the names of a target, checked."""
     if (
         not is_database_name(database)
-        or not collection or "\0" in collection or collection.startswith(".")
+        or not collection
+        or "\0" in collection
+        or collection.startswith(".")
     ):
         raise MongoError(
             Code.INVALID_NAMESPACE,
@@ -366,8 +373,15 @@ def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
         )
     let = compile_let({**variables, "new": "$$ROOT"}, context.expressions)
     target = MergeTarget(
-        database, collection, on, matched, pipeline, let, tuple(context.expressions.variables),
-        not_matched, context.expressions.collation,
+        database,
+        collection,
+        on,
+        matched,
+        pipeline,
+        let,
+        tuple(context.expressions.variables),
+        not_matched,
+        context.expressions.collation,
     )
     return [MergeStage(spec, target)]
 

@@ -24,7 +24,9 @@ NORMALIZATIONS: Final[dict[str, Document]] = {
 """The stages that make the field `score` of the field `raw`."""
 
 _FIELDS: Final[dict[str, tuple[str, ...]]] = {
-    "normalization": ("string",), "score": (), "scoreDetails": ("bool",),
+    "normalization": ("string",),
+    "score": (),
+    "scoreDetails": ("bool",),
     "weight": ("long", "decimal", "double", "int"),
 }
 
@@ -71,8 +73,13 @@ def _metadata(wrapper: Document) -> Document:
 def unwrapped(stages: list[Document], context: StageContext) -> list[Stage]:
     """Compile stages that end with wrappers, and take those off."""
     pipeline = context.compile(
-        stages, context.expressions, database=context.database, collection=context.collection,
-        place="internal", depth=context.depth, optimize=False,
+        stages,
+        context.expressions,
+        database=context.database,
+        collection=context.collection,
+        place="internal",
+        depth=context.depth,
+        optimize=False,
     )
     return [*pipeline.stages, UnwrapStage()]
 
@@ -104,14 +111,20 @@ def _parse_score(spec: Any, context: StageContext) -> list[Stage]:
     if spec.get("scoreDetails"):
         result["details"] = {
             "description": "the weight times the score, normalized or not",
-            "rawScore": {"$toDouble": "$raw"}, "normalization": normalization, "weight": weight,
-            "expression": text_of({"string": spec["score"]}), "details": [],
+            "rawScore": {"$toDouble": "$raw"},
+            "normalization": normalization,
+            "weight": weight,
+            "expression": text_of({"string": spec["score"]}),
+            "details": [],
         }
-    return unwrapped([
-        {"$replaceWith": {"doc": "$$ROOT", "raw": spec["score"]}},
-        chosen(NORMALIZATIONS, normalization, "$score.normalization"),
-        {"$replaceWith": result},
-    ], context)
+    return unwrapped(
+        [
+            {"$replaceWith": {"doc": "$$ROOT", "raw": spec["score"]}},
+            chosen(NORMALIZATIONS, normalization, "$score.normalization"),
+            {"$replaceWith": result},
+        ],
+        context,
+    )
 
 
 PARSERS: Final = {

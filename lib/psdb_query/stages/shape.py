@@ -196,10 +196,7 @@ def _parse_replace_root(spec: Any, context: StageContext) -> list[Stage]:
         if name != "newRoot":
             raise MongoError(40415, f"BSON field '$replaceRoot.{name}' is an unknown field.")
     if "newRoot" not in spec:
-        raise MongoError(
-            40414,
-            "BSON field '$replaceRoot.newRoot' is missing but a required field",
-        )
+        raise MongoError(40414, "BSON field '$replaceRoot.newRoot' is missing but a required field")
     return _replace(spec["newRoot"], context)
 
 

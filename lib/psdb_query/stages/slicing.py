@@ -142,13 +142,11 @@ def parse_count(name: str, value: Any) -> int:
         raise MongoError(Code.FAILED_TO_PARSE, f"{what}: {name}: {text_of(value)}")
     if not fits_long(number):
         raise MongoError(
-            Code.FAILED_TO_PARSE,
-            f"Cannot represent as a 64-bit integer: {name}: {text_of(value)}",
+            Code.FAILED_TO_PARSE, f"Cannot represent as a 64-bit integer: {name}: {text_of(value)}"
         )
     if number < 0:
         raise MongoError(
-            Code.FAILED_TO_PARSE,
-            f"Expected a non-negative number in: {name}: {text_of(value)}",
+            Code.FAILED_TO_PARSE, f"Expected a non-negative number in: {name}: {text_of(value)}"
         )
     return number
 
@@ -194,8 +192,4 @@ def _parse_sample(spec: Any, context: StageContext) -> list[Stage]:
     return [SampleStage(int(whole(count)), partial=partial, merging=merging)]
 
 
-PARSERS: Final = {
-    "$limit": _parse_limit,
-    "$sample": _parse_sample,
-    "$skip": _parse_skip,
-}
+PARSERS: Final = {"$limit": _parse_limit, "$sample": _parse_sample, "$skip": _parse_skip}

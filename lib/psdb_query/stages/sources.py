@@ -118,11 +118,10 @@ PARSERS: Final = {
     ),
     "$listClusterCatalog": _with_fields(
         "$listClusterCatalog",
-        dict.fromkeys(("balancingConfiguration", "shards", "tracked"), ("bool",)), 9621302,
+        dict.fromkeys(("balancingConfiguration", "shards", "tracked"), ("bool",)),
+        9621302,
     ),
-    "$listSampledQueries": _with_fields(
-        "$listSampledQueries", {"namespace": ("string",)}, 6876000
-    ),
+    "$listSampledQueries": _with_fields("$listSampledQueries", {"namespace": ("string",)}, 6876000),
     "$queryStats": _with_fields("$queryStats", {"transformIdentifiers": ("object",)}),
     "$shardedDataDistribution": _empty(
         "$shardedDataDistribution",

@@ -70,8 +70,12 @@ class StageDefinition(Struct, frozen=True):
 
 
 def _server(
-    module: str = "sources", *, in_view: bool = True, collectionless: bool = False,
-    on_every_shard: bool = False, api_v1: bool = False,
+    module: str = "sources",
+    *,
+    in_view: bool = True,
+    collectionless: bool = False,
+    on_every_shard: bool = False,
+    api_v1: bool = False,
 ) -> StageDefinition:
     """Return the row of a stage whose documents the server makes."""
     return StageDefinition(
@@ -91,7 +95,12 @@ def _grouping(module: str, *, on_shard: bool = True) -> StageDefinition:
 
 
 _FUSION: Final = StageDefinition(
-    "fusion", on_shard=False, first_only=True, foreign=True, in_facet=False, in_view=False,
+    "fusion",
+    on_shard=False,
+    first_only=True,
+    foreign=True,
+    in_facet=False,
+    in_view=False,
     api_v1=False,
 )
 

@@ -128,9 +128,7 @@ def _holds(texts: list[str], phrase: str) -> bool:
     return any(phrase in text for text in texts)
 
 
-def _score_text(
-    text: str, language: Language, weight: float, found: dict[str, float]
-) -> None:
+def _score_text(text: str, language: Language, weight: float, found: dict[str, float]) -> None:
     counts: dict[str, list[float]] = {}
     total = 0
     for term in terms(text, language):

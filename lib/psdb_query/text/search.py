@@ -72,9 +72,7 @@ def parse_search(
 
 def _add(search: Search, part: str) -> None:
     _extend(search.bounds, terms(part, search.language))
-    exact = terms(
-        part, search.language, case_sensitive=search.case_sensitive, marked=search.marked
-    )
+    exact = terms(part, search.language, case_sensitive=search.case_sensitive, marked=search.marked)
     _extend(search.positive, exact)
 
 

@@ -263,8 +263,7 @@ def make_add_to_set(_name: str, operand: Any, build: Build) -> Leaf:
         )
     if len(operand) > 1:
         raise MongoError(
-            Code.BAD_VALUE,
-            f"Found unexpected fields after $each in $addToSet: {text_of(operand)}",
+            Code.BAD_VALUE, f"Found unexpected fields after $each in $addToSet: {text_of(operand)}"
         )
     return AddToSet(values, collation)
 

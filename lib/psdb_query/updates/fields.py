@@ -368,8 +368,7 @@ def make_rename(name: str, operand: Any, build: Build) -> Leaf:
     for which, path in (("source", source), ("destination", target)):
         if any(map(build.is_dynamic, path)):
             raise MongoError(
-                Code.BAD_VALUE,
-                f"The {which} field for $rename may not be dynamic: {dotted(path)}",
+                Code.BAD_VALUE, f"The {which} field for $rename may not be dynamic: {dotted(path)}"
             )
     return RenameTarget(source, target)
 

@@ -305,7 +305,10 @@ def has_positional(node: Node) -> bool:
 def places(node: ObjectNode) -> Places:
     """Return where an update writes; what `$` stands for is left open."""
     return {
-        name: places(child) if isinstance(child, ObjectNode)
-        else child.added if isinstance(child, Leaf) else None
+        name: places(child)
+        if isinstance(child, ObjectNode)
+        else child.added
+        if isinstance(child, Leaf)
+        else None
         for name, child in node.children.items()
     }

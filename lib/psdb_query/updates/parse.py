@@ -84,8 +84,7 @@ def split_update_path(field: str) -> Path:
         )
     if path.count("$") > 1:
         raise MongoError(
-            Code.BAD_VALUE,
-            f"Too many positional (i.e. '$') elements found in path '{field}'",
+            Code.BAD_VALUE, f"Too many positional (i.e. '$') elements found in path '{field}'"
         )
     if path[0] == "$":
         raise MongoError(

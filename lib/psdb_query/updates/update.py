@@ -156,7 +156,10 @@ class PipelineUpdate(Update):
     kind = "pipeline"
 
     def __init__(
-        self, spec: list[Any], ctx: CompileContext, constants: Mapping[str, Any],
+        self,
+        spec: list[Any],
+        ctx: CompileContext,
+        constants: Mapping[str, Any],
         supplied: Document | None = None,
     ) -> None:
         super().__init__(ctx)
@@ -223,8 +226,7 @@ def compile_update(
     if spec.__class__ is list:
         if array_filters:
             raise MongoError(
-                Code.FAILED_TO_PARSE,
-                "arrayFilters may not be specified for pipeline-syle updates",
+                Code.FAILED_TO_PARSE, "arrayFilters may not be specified for pipeline-syle updates"
             )
         return PipelineUpdate(spec, ctx, constants or {}, supplied)
     if spec.__class__ is not dict:

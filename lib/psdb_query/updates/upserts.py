@@ -58,9 +58,7 @@ def check_id_whole(filter_: Document | tree.Node, ctx: CompileContext) -> None:
             )
 
 
-def equalities(
-    filter_: Document | tree.Node, ctx: CompileContext
-) -> Iterator[tuple[str, Any]]:
+def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:
     """Yield `(path, value)` of all equalities that every matching document satisfies."""
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
     return _equalities(in_normal_order(node), ctx)

@@ -172,10 +172,7 @@ def _quantiles(argument: Any, context: WindowContext) -> WindowFunction:
     operand = compile_expression(spec, context.expressions)
     single = context.name == "$median"
     return _over(
-        bounds,
-        operand,
-        values_of(operand),
-        lambda: QuantileSliding(list(wanted), single=single),
+        bounds, operand, values_of(operand), lambda: QuantileSliding(list(wanted), single=single)
     )
 
 
@@ -203,8 +200,7 @@ def _array(name: str, value: Any) -> list[Any]:
     if type(value) is list:
         return value
     raise MongoError(
-        Code.TYPE_MISMATCH,
-        f"{name} requires array inputs, but input is of type {type_name(value)}",
+        Code.TYPE_MISMATCH, f"{name} requires array inputs, but input is of type {type_name(value)}"
     )
 
 
@@ -229,12 +225,8 @@ FUNCTIONS: Final = {
     "$percentile": _quantiles,
     "$push": _simple(lambda _ctx: PushSliding()),
     "$setUnion": _elements(lambda ctx: SetSliding(ctx.collation)),
-    "$stdDevPop": _simple(
-        lambda _ctx: Growing(Deviation(0)), lambda _ctx: DeviationSliding(0)
-    ),
-    "$stdDevSamp": _simple(
-        lambda _ctx: Growing(Deviation(1)), lambda _ctx: DeviationSliding(1)
-    ),
+    "$stdDevPop": _simple(lambda _ctx: Growing(Deviation(0)), lambda _ctx: DeviationSliding(0)),
+    "$stdDevSamp": _simple(lambda _ctx: Growing(Deviation(1)), lambda _ctx: DeviationSliding(1)),
     "$sum": _simple(lambda _ctx: SumSliding(), lambda _ctx: SumSliding(narrow=True)),
     "$top": _ranked(last=False, counted=False),
     "$topN": _ranked(last=False, counted=True),

@@ -20,7 +20,8 @@ _EMPTY: Final = Timestamp(0, 0)
 def filled(document: Document, clock: HybridClock) -> Document:
     """Return a document with the time in place of empty timestamps; itself without any."""
     empty = [
-        name for name, value in document.items()
+        name
+        for name, value in document.items()
         if type(value) is Timestamp and value == _EMPTY and name != "_id"
     ]
     return {**document, **{name: clock.tick() for name in empty}} if empty else document

@@ -109,8 +109,15 @@ def _uuid(value: Any, path: str) -> Binary:
 
 
 _SUBTYPES: Final = {
-    0: "general", 1: "function", 2: "byte array(deprecated)", 3: "UUID(deprecated)", 5: "MD5",
-    6: "encrypt", 7: "column", 8: "sensitive", 9: "vector",
+    0: "general",
+    1: "function",
+    2: "byte array(deprecated)",
+    3: "UUID(deprecated)",
+    5: "MD5",
+    6: "encrypt",
+    7: "column",
+    8: "sensitive",
+    9: "vector",
 }
 
 
@@ -239,16 +246,30 @@ CHECKS: Final[dict[str, Check]] = {
 }
 
 _PLAIN: Final[dict[str, type]] = {
-    "array": list, "bool": bool, "bool, not null": bool, "collection": str,
-    "object": dict, "object, not null": dict, "safe bool": bool,
-    "string": str, "update": dict,
+    "array": list,
+    "bool": bool,
+    "bool, not null": bool,
+    "collection": str,
+    "object": dict,
+    "object, not null": dict,
+    "safe bool": bool,
+    "string": str,
+    "update": dict,
 }
 """The type of which a kind takes every value as it is: nothing has to be asked of these."""
 
-TAKES_NULL: Final = frozenset({
-    "any", "bool, not null", "collection", "explain", "hint",
-    "object, not null", "pipeline", "update",
-})
+TAKES_NULL: Final = frozenset(
+    {
+        "any",
+        "bool, not null",
+        "collection",
+        "explain",
+        "hint",
+        "object, not null",
+        "pipeline",
+        "update",
+    }
+)
 """Kinds for which null is a value; for the others it says that the field is not given."""
 
 

@@ -147,8 +147,7 @@ def _check_transaction_number(generic: Generic, command: Command, body: Document
 def _check_api(generic: Generic, command: Command, body: Document) -> None:
     if body.get("apiVersion") is None:
         raise MongoError(
-            4886600,
-            "Provided apiStrict and/or apiDeprecationErrors without passing apiVersion",
+            4886600, "Provided apiStrict and/or apiDeprecationErrors without passing apiVersion"
         )
     version = CHECKS["string"](body["apiVersion"], "apiVersion")
     if version != "1":
@@ -243,9 +242,7 @@ def _autocommit(generic: Generic, value: Any, _command: Command) -> None:
 def _start_transaction(generic: Generic, value: Any, _command: Command) -> None:
     generic.start_transaction = CHECKS["bool"](value, "startTransaction")
     if not generic.start_transaction:
-        raise MongoError(
-            Code.INVALID_OPTIONS, "Specifying startTransaction=false is not allowed."
-        )
+        raise MongoError(Code.INVALID_OPTIONS, "Specifying startTransaction=false is not allowed.")
 
 
 def _max_time_ms(generic: Generic, value: Any, command: Command) -> None:
@@ -270,9 +267,10 @@ def _read_preference(generic: Generic, value: Any, _command: Command) -> None:
     mode = preference.get("mode")
     if mode not in ("nearest", "primary", "primaryPreferred", "secondary", "secondaryPreferred"):
         raise MongoError(
-            Code.FAILED_TO_PARSE, f"Could not parse $readPreference mode '{mode}'. Only the modes "
+            Code.FAILED_TO_PARSE,
+            f"Could not parse $readPreference mode '{mode}'. Only the modes "
             "'primary', 'primaryPreferred', 'secondary', 'secondaryPreferred', and 'nearest' are "
-            "supported."
+            "supported.",
         )
     _check_staleness(preference, mode)
     generic.read_preference = preference
@@ -285,9 +283,7 @@ def _check_staleness(preference: Document, mode: str) -> None:
     """Check what stands beside the mode: tags and the largest staleness."""
     tags = CHECKS["objects"](preference.get("tags", []), "$readPreference.tags")
     if mode == "primary" and any(tags):
-        raise MongoError(
-            Code.BAD_VALUE, "Only empty tags are allowed with primary read preference"
-        )
+        raise MongoError(Code.BAD_VALUE, "Only empty tags are allowed with primary read preference")
     staleness = preference.get("maxStalenessSeconds")
     if staleness is None:
         return
@@ -295,9 +291,7 @@ def _check_staleness(preference: Document, mode: str) -> None:
     if seconds < 0:
         raise MongoError(Code.BAD_VALUE, "maxStalenessSeconds must be a non-negative integer")
     if seconds and mode == "primary":
-        raise MongoError(
-            Code.BAD_VALUE, "maxStalenessSeconds can not be set for the primary mode"
-        )
+        raise MongoError(Code.BAD_VALUE, "maxStalenessSeconds can not be set for the primary mode")
     if 0 < seconds < STALENESS_SECONDS_LEAST:
         raise MongoError(
             Code.MAX_STALENESS_OUT_OF_RANGE,
@@ -341,7 +335,8 @@ def _api_deprecation_errors(generic: Generic, value: Any, _command: Command) -> 
 
 def _read_concern(generic: Generic, value: Any, command: Command) -> None:
     concern = {
-        name: item for name, item in CHECKS["object"](value, "request.readConcern").items()
+        name: item
+        for name, item in CHECKS["object"](value, "request.readConcern").items()
         if item is not None or name not in ("level", "provenance")
     }
     for name, item in concern.items():
@@ -404,11 +399,25 @@ def _write_concern(generic: Generic, value: Any, command: Command) -> None:
         raise MongoError(Code.INVALID_OPTIONS, "Command does not support writeConcern")
 
 
-WITH_RAW_DATA: Final = frozenset({
-    "aggregate", "bulkWrite", "collStats", "count", "createIndexes", "delete", "distinct",
-    "dropIndexes", "explain", "find", "findAndModify", "insert", "listCollections", "listIndexes",
-    "update",
-})
+WITH_RAW_DATA: Final = frozenset(
+    {
+        "aggregate",
+        "bulkWrite",
+        "collStats",
+        "count",
+        "createIndexes",
+        "delete",
+        "distinct",
+        "dropIndexes",
+        "explain",
+        "find",
+        "findAndModify",
+        "insert",
+        "listCollections",
+        "listIndexes",
+        "update",
+    }
+)
 
 
 def _raw_data(generic: Generic, value: Any, command: Command) -> None:

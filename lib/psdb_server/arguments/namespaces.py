@@ -27,13 +27,9 @@ def check_collection_name(db: str, name: Any) -> str:
     if not text:
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified: {db}")
     if "\x00" in text:
-        raise MongoError(
-            Code.INVALID_NAMESPACE, "namespaces cannot have embedded null characters"
-        )
+        raise MongoError(Code.INVALID_NAMESPACE, "namespaces cannot have embedded null characters")
     if text.startswith("."):
-        raise MongoError(
-            Code.INVALID_NAMESPACE, f"Collection names cannot start with '.': {text}"
-        )
+        raise MongoError(Code.INVALID_NAMESPACE, f"Collection names cannot start with '.': {text}")
     return text
 
 
@@ -48,9 +44,7 @@ def check_new_collection_name(db: str, name: str) -> None:
             "Creation of a timeseries bucket collection without timeseries options is not allowed",
         )
     if name.startswith("system.") and name not in _SYSTEM_CREATABLE:
-        raise MongoError(
-            Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'"
-        )
+        raise MongoError(Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'")
 
 
 def split_namespace(ns: str) -> tuple[str, str]:

@@ -92,9 +92,7 @@ def exact(value: Any, path: str) -> int:
     number = as_integer(value)
     if number is None or number != clamp_to_long(value):
         what = "NaN" if is_nan(value) else str(value)
-        raise MongoError(
-            Code.FAILED_TO_PARSE, f"Expected an integer, but found: {what} in: {path}"
-        )
+        raise MongoError(Code.FAILED_TO_PARSE, f"Expected an integer, but found: {what} in: {path}")
     return number
 
 

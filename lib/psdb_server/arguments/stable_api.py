@@ -8,8 +8,17 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 
 _FIND: Final = (
-    "awaitData", "encryptionInformation", "max", "min", "mirrored", "noCursorTimeout",
-    "oplogReplay", "returnKey", "showRecordId", "tailable", "term",
+    "awaitData",
+    "encryptionInformation",
+    "max",
+    "min",
+    "mirrored",
+    "noCursorTimeout",
+    "oplogReplay",
+    "returnKey",
+    "showRecordId",
+    "tailable",
+    "term",
 )
 _UNSTABLE: Final[dict[str, frozenset[str]]] = {
     "aggregate": frozenset(
@@ -18,8 +27,14 @@ _UNSTABLE: Final[dict[str, frozenset[str]]] = {
     "collMod": frozenset({"changeStreamPreAndPostImages", "dryRun"}),
     "create": frozenset(
         {
-            "autoIndexId", "changeStreamPreAndPostImages", "flags", "indexOptionDefaults", "max",
-            "recordIdsReplicated", "size", "storageEngine",
+            "autoIndexId",
+            "changeStreamPreAndPostImages",
+            "flags",
+            "indexOptionDefaults",
+            "max",
+            "recordIdsReplicated",
+            "size",
+            "storageEngine",
         }
     ),
     "createIndexes": frozenset({"ignoreUnknownIndexOptions"}),

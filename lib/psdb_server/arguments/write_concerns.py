@@ -17,7 +17,10 @@ from psdb_server.arguments.fields import Field, FieldSet
 _MEMBERS_MAX: Final = 50
 _INT_MAX: Final = 2**31 - 1
 PROVENANCES: Final = (
-    "clientSupplied", "customDefault", "getLastErrorDefaults", "implicitDefault",
+    "clientSupplied",
+    "customDefault",
+    "getLastErrorDefaults",
+    "implicitDefault",
     "internalWriteDefault",
 )
 """Where a read or write concern may say that it comes from."""
@@ -116,6 +119,4 @@ def parse_write_concern(value: Any) -> Document:
         raise _refused("fsync and j options cannot be used together")
     if "provenance" in concern:
         check_provenance(concern["provenance"], _FIELDS.owner)
-    return {
-        name: _READ[name](item) if name in _READ else item for name, item in concern.items()
-    }
+    return {name: _READ[name](item) if name in _READ else item for name, item in concern.items()}

@@ -114,7 +114,6 @@ class Account(Struct, frozen=True):
     granted: Granted
     basis: Any = None
 
-
     @property
     def digest(self) -> bytes:
         """What stands for the user in the ids of sessions."""

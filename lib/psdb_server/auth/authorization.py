@@ -32,17 +32,30 @@ if TYPE_CHECKING:
 _FIRST_USER: Final = frozenset({"createRole", "createUser", "replSetInitiate"})
 """What the machine's own user may run while there is no user yet."""
 _SHOWN_MAX: Final = 2000
-_BEFORE_LOGIN: Final = frozenset({
-    "_psdbFaults", "_psdbLogin", "authenticate", "buildInfo", "connectionStatus", "hello",
-    "isMaster", "isdbgrid", "ismaster", "listCommands", "ping", "saslContinue", "saslStart",
-})
+_BEFORE_LOGIN: Final = frozenset(
+    {
+        "_psdbFaults",
+        "_psdbLogin",
+        "authenticate",
+        "buildInfo",
+        "connectionStatus",
+        "hello",
+        "isMaster",
+        "isdbgrid",
+        "ismaster",
+        "listCommands",
+        "ping",
+        "saslContinue",
+        "saslStart",
+    }
+)
 """All that a client may send that has not logged in, where users are asked for."""
 
 
 def restricts(command: Command, *, users: bool) -> bool:
     """Tell whether there is anything to ask of who runs this command."""
-    return command.admin_only or command.needs is INTERNAL or (
-        users and command.needs is not NOTHING
+    return (
+        command.admin_only or command.needs is INTERNAL or (users and command.needs is not NOTHING)
     )
 
 
@@ -160,7 +173,9 @@ def _show_own(request: Request, privileges: Privileges) -> None:
     request.args = {**request.args, "filter": own}
     body = bson_codec.encode(request.body)
     request.message = replace(
-        request.message, body=body, decoded=request.body,
+        request.message,
+        body=body,
+        decoded=request.body,
         raw=build_op_msg(request.message.request_id, 0, body),
     )
 
@@ -179,8 +194,10 @@ def _is_own(request: Request, account: Account) -> bool:
             {"user": account.name.name, "db": account.name.db},
         )
     if name == "rolesInfo":
-        asked = (request.db, target) if type(target) is str else (
-            (target.get("db"), target.get("role")) if type(target) is dict else None
+        asked = (
+            (request.db, target)
+            if type(target) is str
+            else ((target.get("db"), target.get("role")) if type(target) is dict else None)
         )
         return asked in account.granted.roles
     if name == "updateUser" and (request.db, target) == account.name:
@@ -210,7 +227,11 @@ def refusal(request: Request) -> MongoError:
 def may_see(request: Request, db: str) -> bool:
     """Tell whether a database is one where the user may do something."""
     connection = request.connection
-    if not request.node.asks_users or connection.kind is PeerKind.SERVER or request.message.internal:
+    if (
+        not request.node.asks_users
+        or connection.kind is PeerKind.SERVER
+        or request.message.internal
+    ):
         return True
     account = connection.account
     if account is None:

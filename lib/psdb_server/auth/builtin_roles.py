@@ -89,7 +89,8 @@ _LIST_DATABASES: Final[Privileges] = {CLUSTER: _actions("listDatabases")}
 _READ_ANY: Final = {**_read(""), **_LIST_DATABASES, (BUCKETS, ""): _READ}
 _READ_WRITE_ANY: Final = {**_read_write(""), **_LIST_DATABASES, (BUCKETS, ""): _READ_WRITE}
 _DB_ADMIN_ANY: Final = {
-    **_db_admin(""), CLUSTER: _actions("applyOps listDatabases"),
+    **_db_admin(""),
+    CLUSTER: _actions("applyOps listDatabases"),
     (BUCKETS, ""): _DB_ADMIN - {"configureQueryAnalyzer"},
 }
 _USER_ADMIN_ANY: Final[Privileges] = {
@@ -98,9 +99,8 @@ _USER_ADMIN_ANY: Final[Privileges] = {
     ("config", ""): _USER_ADMIN,
     CLUSTER: _actions("authSchemaUpgrade invalidateUserCache listDatabases viewUser"),
     **{
-        ("admin", name): _READ | _actions(
-            "createIndex createSearchIndexes dropIndex dropSearchIndex"
-        )
+        ("admin", name): _READ
+        | _actions("createIndex createSearchIndexes dropIndex dropSearchIndex")
         for name in ("system.users", "system.roles")
     },
     ("", "system.users"): _READ,
@@ -123,7 +123,10 @@ _CLUSTER_MONITOR: Final[Privileges] = {
     ("", ""): _FIGURES,
     (BUCKETS, ""): _FIGURES,
     ("config", "system.sessions"): _FIGURES,
-    _REPLICA_SET: _FIND, _ELECTION: _FIND, _MIN_VALID: _FIND, ("", "system.profile"): _FIND,
+    _REPLICA_SET: _FIND,
+    _ELECTION: _FIND,
+    _MIN_VALID: _FIND,
+    ("", "system.profile"): _FIND,
 }
 _CLUSTER_MANAGER: Final[Privileges] = {
     ("config", ""): _READ | _CHUNKS | _WRITE,
@@ -154,22 +157,32 @@ _HOST_MANAGER: Final[Privileges] = {
     ),
     ("", ""): _actions("killCursors"),
 }
-_CLUSTER_ADMIN: Final = merge((
-    _CLUSTER_MANAGER, _CLUSTER_MONITOR, _HOST_MANAGER,
-    {ANYTHING: _actions("exportCollection importCollection"), ("", ""): _actions("dropDatabase")},
-))
+_CLUSTER_ADMIN: Final = merge(
+    (
+        _CLUSTER_MANAGER,
+        _CLUSTER_MONITOR,
+        _HOST_MANAGER,
+        {
+            ANYTHING: _actions("exportCollection importCollection"),
+            ("", ""): _actions("dropDatabase"),
+        },
+    )
+)
 _BACKUP: Final[Privileges] = {
     ANYTHING: _actions("collStats listCollections listIndexes listSearchIndexes"),
     CLUSTER: _actions(
         "appendOplogNote getParameter listDatabases readBackupFile serverStatus "
         "setUserWriteBlockMode useUUID"
     ),
-    ("", ""): _FIND, (BUCKETS, ""): _FIND, ("config", ""): _FIND, ("local", ""): _FIND,
-    _ELECTION: _FIND, _MIN_VALID: _FIND,
+    ("", ""): _FIND,
+    (BUCKETS, ""): _FIND,
+    ("config", ""): _FIND,
+    ("local", ""): _FIND,
+    _ELECTION: _FIND,
+    _MIN_VALID: _FIND,
     **{("", name): _FIND for name in ("system.js", "system.users", "system.profile")},
     **{
-        ("admin", name): _FIND
-        for name in ("system.backup_users", "system.roles", "system.version")
+        ("admin", name): _FIND for name in ("system.backup_users", "system.roles", "system.version")
     },
     ("config", "settings"): _actions("find insert update"),
 }
@@ -181,8 +194,14 @@ _RESTORE_ROLE: Final[Privileges] = {
     ("", ""): _RESTORE | _USER_ADMIN,
     **dict.fromkeys(
         (
-            ("local", ""), ("config", ""), (BUCKETS, ""), _REPLICA_SET, _ELECTION, _MIN_VALID,
-            ("", "system.js"), ("admin", "system.backup_users"),
+            ("local", ""),
+            ("config", ""),
+            (BUCKETS, ""),
+            _REPLICA_SET,
+            _ELECTION,
+            _MIN_VALID,
+            ("", "system.js"),
+            ("admin", "system.backup_users"),
         ),
         _RESTORE,
     ),
@@ -193,15 +212,22 @@ _RESTORE_ROLE: Final[Privileges] = {
     ("admin", "system.roles"): _actions("createIndex"),
     ("", "system.views"): _actions("dropCollection"),
 }
-_ROOT: Final = merge((
-    _CLUSTER_ADMIN, _READ_WRITE_ANY, _DB_ADMIN_ANY, _USER_ADMIN_ANY, _RESTORE_ROLE, _BACKUP,
-    {
-        ANYTHING: _actions("validate"),
-        CLUSTER: _actions("bypassDefaultMaxTimeMS issueDirectShardOperations useTenant"),
-        ("config", "system.change_collection"): _FIND | _WRITE,
-        ("config", "system.preimages"): _actions("find remove"),
-    },
-))
+_ROOT: Final = merge(
+    (
+        _CLUSTER_ADMIN,
+        _READ_WRITE_ANY,
+        _DB_ADMIN_ANY,
+        _USER_ADMIN_ANY,
+        _RESTORE_ROLE,
+        _BACKUP,
+        {
+            ANYTHING: _actions("validate"),
+            CLUSTER: _actions("bypassDefaultMaxTimeMS issueDirectShardOperations useTenant"),
+            ("config", "system.change_collection"): _FIND | _WRITE,
+            ("config", "system.preimages"): _actions("find remove"),
+        },
+    )
+)
 
 OF_EVERY_DATABASE: Final[dict[str, Callable[[str], Privileges]]] = {
     "dbAdmin": _db_admin,

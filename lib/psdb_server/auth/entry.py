@@ -22,13 +22,17 @@ async def log_in(request: Request, name: Name, restrictions: list[Any]) -> None:
             raise scram.failed()
     if connection.account is not None and connection.account.name != name:
         raise MongoError(
-            Code.PROTOCOL_ERROR, "Each client connection may only be authenticated once. "
+            Code.PROTOCOL_ERROR,
+            "Each client connection may only be authenticated once. "
             f"Previously authenticated as: {connection.account.name}",
         )
     connection.belongs_to(account)
     request.node.has_users = True
     request.log.bind(component="ACCESS").info(
-        5286306, "Successfully authenticated", user=name.name, db=name.db,
+        5286306,
+        "Successfully authenticated",
+        user=name.name,
+        db=name.db,
         remote=connection.peer_name,
     )
 
@@ -36,6 +40,10 @@ async def log_in(request: Request, name: Name, restrictions: list[Any]) -> None:
 def refused(request: Request, name: Name, reason: str) -> None:
     """Log that somebody could not log in; clients are told less."""
     request.log.bind(component="ACCESS").info(
-        5286307, "Failed to authenticate", user=name.name, db=name.db, error=reason,
+        5286307,
+        "Failed to authenticate",
+        user=name.name,
+        db=name.db,
+        error=reason,
         remote=request.connection.peer_name,
     )

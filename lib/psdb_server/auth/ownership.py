@@ -26,9 +26,9 @@ ROLES: Final = "$audit"
 _GRANTED: Final = "$impersonatedRoles"
 _LISTS: Final = frozenset({"endSessions", "killSessions", "refreshSessions"})
 """Commands that list sessions in their first field."""
-_WITH_CURSORS: Final = frozenset({
-    "aggregate", "bulkWrite", "find", "getMore", "killCursors", "listCollections", "listIndexes",
-})
+_WITH_CURSORS: Final = frozenset(
+    {"aggregate", "bulkWrite", "find", "getMore", "killCursors", "listCollections", "listIndexes"}
+)
 """Without a session of the client's they get one of the user's: cursors are found by it."""
 
 
@@ -62,9 +62,7 @@ def roles_of(op: Operation | None) -> list[Document]:
 def _own(lsid: Document, digest: bytes) -> Document:
     given = lsid.get("uid", digest)
     if isinstance(given, bytes) and bytes(given) != digest:
-        raise MongoError(
-            Code.UNAUTHORIZED, "Unauthorized to set user digest in LogicalSessionId"
-        )
+        raise MongoError(Code.UNAUTHORIZED, "Unauthorized to set user digest in LogicalSessionId")
     return {**lsid, "uid": Binary(digest)}
 
 
@@ -85,7 +83,8 @@ def own_rows(
         return rows
     own, digest = account.shown, Binary(account.digest)
     return [
-        row for row in rows
+        row
+        for row in rows
         if own in row.get("effectiveUsers", ())
         or (row.get("lsid") or row.get("_id") or {}).get("uid") == digest
     ]

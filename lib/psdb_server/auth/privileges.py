@@ -77,9 +77,7 @@ NEEDS: Final[dict[str, Needs]] = {
     "balancerStatus": _on(On.CLUSTER, "enableSharding"),
     "balancerStop": _on(On.CLUSTER, "enableSharding"),
     "buildInfo": NOTHING,
-    "bulkWrite": _on(
-        On.STATEMENTS, "insert", "update", "remove", "bypassDocumentValidation",
-    ),
+    "bulkWrite": _on(On.STATEMENTS, "insert", "update", "remove", "bypassDocumentValidation"),
     "checkMetadataConsistency": _on(On.NAMED, "checkMetadataConsistency"),
     "cleanupOrphaned": _on(On.CLUSTER, "cleanupOrphaned"),
     "cleanupReshardCollection": _on(On.NAMED, "reshardCollection"),
@@ -219,9 +217,7 @@ NEEDS: Final[dict[str, Needs]] = {
     "startSession": NOTHING,
     "testVersion2": NOTHING,
     "top": _on(On.CLUSTER, "top"),
-    "transitionFromDedicatedConfigServer": _on(
-        On.CLUSTER, "transitionFromDedicatedConfigServer"
-    ),
+    "transitionFromDedicatedConfigServer": _on(On.CLUSTER, "transitionFromDedicatedConfigServer"),
     "transitionToDedicatedConfigServer": _on(On.CLUSTER, "transitionToDedicatedConfigServer"),
     "unshardCollection": _on(On.NAMED, "unshardCollection"),
     "update": _UPDATE,

@@ -50,8 +50,7 @@ class Asked:
 def requirements(request: Request) -> Iterator[Required]:
     """Return the privileges that a request needs, all of them."""
     return _of(
-        Asked(request.command, request.db, request.body, request.message),
-        request.node.table,
+        Asked(request.command, request.db, request.body, request.message), request.node.table
     )
 
 
@@ -141,9 +140,9 @@ _ONLY_IF: Final[dict[tuple[str, str], Callable[[Asked], Any]]] = {
 
 def _aggregate(asked: Asked) -> Iterator[Required]:
     pipeline = asked.body.get("pipeline")
-    stages = [one for one in pipeline if type(one) is dict and one] if type(
-        pipeline
-    ) is list else []
+    stages = (
+        [one for one in pipeline if type(one) is dict and one] if type(pipeline) is list else []
+    )
     first = next(iter(stages[0])) if stages else ""
     if first in _FIRST_STAGES:
         yield from _FIRST_STAGES[first](asked, stages[0][first])

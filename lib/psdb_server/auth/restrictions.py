@@ -18,9 +18,7 @@ def check_restrictions(rows: list[Any] | None) -> list[Document]:
     """Return a command's restrictions when they can be kept to."""
     for row in rows or ():
         if type(row) is not dict:
-            raise MongoError(
-                Code.TYPE_MISMATCH, "an authentication restriction must be an object"
-            )
+            raise MongoError(Code.TYPE_MISMATCH, "an authentication restriction must be an object")
         fields = _FIELDS.parse(row)
         if not fields:
             raise MongoError(

@@ -20,14 +20,10 @@ def _read_actions(row: Any, path: str) -> frozenset[str]:
     if type(actions) is not list or not all(type(one) is str for one in actions):
         raise MongoError(Code.FAILED_TO_PARSE, f"{path}: actions must be an array of strings")
     if not actions:
-        raise MongoError(
-            Code.BAD_VALUE, "'actions' field of privilege resource must not be empty"
-        )
+        raise MongoError(Code.BAD_VALUE, "'actions' field of privilege resource must not be empty")
     unknown = sorted(set(actions) - ALL_ACTIONS)
     if unknown:
-        raise MongoError(
-            Code.BAD_VALUE, f"Unknown action type in privilege set: '{unknown[0]}'"
-        )
+        raise MongoError(Code.BAD_VALUE, f"Unknown action type in privilege set: '{unknown[0]}'")
     return frozenset(actions)
 
 

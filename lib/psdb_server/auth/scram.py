@@ -100,8 +100,10 @@ def nobody(mechanism: Mechanism, user: str, secret: bytes, iterations: int) -> D
     """Return credentials that no proof fits, always the same for a name."""
     salt = hmac.digest(secret, user.encode(), "sha256")[: mechanism.salt_bytes]
     return {
-        "iterationCount": iterations, "salt": _text(salt.ljust(mechanism.salt_bytes, b"\0")),
-        "storedKey": "", "serverKey": "",
+        "iterationCount": iterations,
+        "salt": _text(salt.ljust(mechanism.salt_bytes, b"\0")),
+        "storedKey": "",
+        "serverKey": "",
     }
 
 

@@ -23,16 +23,14 @@ async def shutdown(request: Request) -> Reply:
     host = connection.peer[0]
     if host and not host.startswith(_LOOPBACK):
         raise MongoError(
-            Code.UNAUTHORIZED,
-            "shutdown must run from localhost when running db without auth",
+            Code.UNAUTHORIZED, "shutdown must run from localhost when running db without auth"
         )
     if request.args.get("timeoutSecs", 0) < 0:
         raise MongoError(Code.BAD_VALUE, "timeoutSecs must be non-negative")
     if node.request_stop is None:
         raise MongoError(Code.ILLEGAL_OPERATION, "this node is stopped by the process it runs in")
     await node.before_shutdown(
-        force=request.args.get("force", False),
-        timeout_seconds=request.args.get("timeoutSecs", 15),
+        force=request.args.get("force", False), timeout_seconds=request.args.get("timeoutSecs", 15)
     )
     node.request_stop()
     connection.close()
@@ -79,8 +77,11 @@ async def conn_pool_stats(request: Request) -> Reply:
 
 def _pool(total: Document) -> Document:
     return {
-        "poolInUse": total["inUse"], "poolAvailable": total["available"], "poolLeased": 0,
-        "poolCreated": total["created"], "poolRefreshing": total["refreshing"],
+        "poolInUse": total["inUse"],
+        "poolAvailable": total["available"],
+        "poolLeased": 0,
+        "poolCreated": total["created"],
+        "poolRefreshing": total["refreshing"],
     }
 
 
@@ -129,12 +130,18 @@ def _check_address(address: str) -> None:
 COMMANDS = (
     Command("connPoolStats", conn_pool_stats, strict=False, help="Connections to other nodes."),
     Command(
-        "dropConnections", drop_connections, (Field("hostAndPort", "array", required=True),),
-        admin_only=True, help="Close connections to other nodes.",
+        "dropConnections",
+        drop_connections,
+        (Field("hostAndPort", "array", required=True),),
+        admin_only=True,
+        help="Close connections to other nodes.",
     ),
     Command("logRotate", log_rotate, admin_only=True, help="Begin a new log file."),
     Command(
-        "shutdown", shutdown, (Field("force", "safe bool"), Field("timeoutSecs", "int")),
-        admin_only=True, help="Stop the process.",
+        "shutdown",
+        shutdown,
+        (Field("force", "safe bool"), Field("timeoutSecs", "int")),
+        admin_only=True,
+        help="Stop the process.",
     ),
 )

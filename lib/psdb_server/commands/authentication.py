@@ -33,7 +33,11 @@ class Login:
     """
 
     def __init__(
-        self, user: Name, restrictions: list[Any], conversation: scram.Conversation, *,
+        self,
+        user: Name,
+        restrictions: list[Any],
+        conversation: scram.Conversation,
+        *,
         skips_end: bool,
     ) -> None:
         self.user = user
@@ -54,13 +58,22 @@ async def sasl_start(request: Request) -> Reply:
         )
     options = args.get("options") or {}
     return await _begin(
-        request.node, request.connection, mechanism, request.db, bytes(args["payload"]),
+        request.node,
+        request.connection,
+        mechanism,
+        request.db,
+        bytes(args["payload"]),
         skips_end=bool(options.get("skipEmptyExchange")),
     )
 
 
 async def _begin(
-    node: Node, connection: Connection, mechanism: scram.Mechanism, db: str, payload: bytes, *,
+    node: Node,
+    connection: Connection,
+    mechanism: scram.Mechanism,
+    db: str,
+    payload: bytes,
+    *,
     skips_end: bool,
 ) -> Document:
     connection.login = None
@@ -75,7 +88,8 @@ async def _begin(
     restrictions = (document or {}).get("authenticationRestrictions") or []
     connection.login = Login(name, restrictions, conversation, skips_end=skips_end)
     return {
-        "conversationId": _CONVERSATION, "done": False,
+        "conversationId": _CONVERSATION,
+        "done": False,
         "payload": Binary(conversation.challenge.encode()),
     }
 
@@ -103,9 +117,7 @@ async def sasl_continue(request: Request) -> Reply:
     login.proven = True
     if login.skips_end:
         connection.login = None
-    return {
-        "conversationId": _CONVERSATION, "done": login.skips_end, "payload": Binary(signature),
-    }
+    return {"conversationId": _CONVERSATION, "done": login.skips_end, "payload": Binary(signature)}
 
 
 async def logout(request: Request) -> Reply:
@@ -148,7 +160,11 @@ async def greeted(request: Request) -> Document:
             assert mechanism is not None
             with contextlib.suppress(MongoError):  # the client begins anew, and is told then
                 answer["speculativeAuthenticate"] = await _begin(
-                    node, request.connection, mechanism, db, bytes(payload),
+                    node,
+                    request.connection,
+                    mechanism,
+                    db,
+                    bytes(payload),
                     skips_end=bool(options.get("skipEmptyExchange")),
                 )
     return answer
@@ -169,9 +185,7 @@ def _named(user: Any) -> Name:
         )
     db, dot, name = user.partition(".")
     if not dot:
-        raise MongoError(
-            Code.BAD_VALUE, "UserName must contain a '.' separated database.user pair"
-        )
+        raise MongoError(Code.BAD_VALUE, "UserName must contain a '.' separated database.user pair")
     return Name(db, name)
 
 
@@ -179,18 +193,28 @@ _PAYLOAD: Final = Field("payload", "binary", required=True)
 
 COMMANDS = (
     Command(
-        "invalidateUserCache", invalidate_user_cache, admin_only=True,
+        "invalidateUserCache",
+        invalidate_user_cache,
+        admin_only=True,
         help="Look up anew what users may do.",
     ),
     Command("logout", logout, help="Log out."),
     Command(
-        "saslContinue", sasl_continue, (Field("conversationId", required=True), _PAYLOAD),
-        strict=False, quiet=True, api_v1=True, help="Go on with a login.",
+        "saslContinue",
+        sasl_continue,
+        (Field("conversationId", required=True), _PAYLOAD),
+        strict=False,
+        quiet=True,
+        api_v1=True,
+        help="Go on with a login.",
     ),
     Command(
-        "saslStart", sasl_start, (
-            Field("mechanism", "string", required=True), _PAYLOAD, Field("options", "object"),
-        ),
-        api_v1=True, strict=False, quiet=True, help="Begin a login.",
+        "saslStart",
+        sasl_start,
+        (Field("mechanism", "string", required=True), _PAYLOAD, Field("options", "object")),
+        api_v1=True,
+        strict=False,
+        quiet=True,
+        help="Begin a login.",
     ),
 )

@@ -84,7 +84,9 @@ async def rotate(request: Request) -> Reply:
     except TlsError as error:
         raise MongoError(Code.INVALID_SSL_CONFIGURATION, str(error)) from None
     request.log.bind(component="NETWORK").info(
-        4913400, "Successfully rotated X509 certificates.", message=request.args.get("message", ""),
+        4913400,
+        "Successfully rotated X509 certificates.",
+        message=request.args.get("message", ""),
         subject=name_of(tls.certificate.subject),
     )
     return {}
@@ -92,11 +94,19 @@ async def rotate(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "authenticate", authenticate, (Field("mechanism", "string", required=True),),
-        strict=False, quiet=True, api_v1=True, help="Log in by certificate.",
+        "authenticate",
+        authenticate,
+        (Field("mechanism", "string", required=True),),
+        strict=False,
+        quiet=True,
+        api_v1=True,
+        help="Log in by certificate.",
     ),
     Command(
-        "rotateCertificates", rotate, (Field("message", "string"),), admin_only=True,
+        "rotateCertificates",
+        rotate,
+        (Field("message", "string"),),
+        admin_only=True,
         help="Read the server's certificates again.",
     ),
 )

@@ -57,14 +57,21 @@ def _log(request: Request, reason: str) -> None:
     if now >= node.refusals_logged_again:
         node.refusals_logged_again = now + _LOGGED_SECONDS
         request.log.bind(component="ACCESS").warning(
-            20249, "Authentication failed", mechanism="keyFile", error=reason,
+            20249,
+            "Authentication failed",
+            mechanism="keyFile",
+            error=reason,
             remote=request.connection.peer_name,
         )
 
 
 COMMANDS = (
     Command(
-        "_psdbLogin", login, (Field("proofs", "array", required=True),), admin_only=True,
-        quiet=True, help="Internal: prove to be a server of the cluster.",
+        "_psdbLogin",
+        login,
+        (Field("proofs", "array", required=True),),
+        admin_only=True,
+        quiet=True,
+        help="Internal: prove to be a server of the cluster.",
     ),
 )

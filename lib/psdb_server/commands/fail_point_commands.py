@@ -40,9 +40,7 @@ async def wait_for_fail_point(request: Request) -> Reply:
                 await point.changed.wait()
         except TimeoutError:
             request.op.check()
-            raise MongoError(
-                Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit"
-            ) from None
+            raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
     return {"timesEntered": Int64(point.entered)}
 
 
@@ -71,25 +69,41 @@ async def test_version_2(request: Request) -> Reply:  # noqa: ARG001
 
 COMMANDS = (
     Command(
-        "_psdbFaults", order_faults,
+        "_psdbFaults",
+        order_faults,
         (
-            Field("cutOff", "array"), Field("delayMS", "count"), Field("diskFull", "bool"),
+            Field("cutOff", "array"),
+            Field("delayMS", "count"),
+            Field("diskFull", "bool"),
             Field("syncMS", "count"),
         ),
-        admin_only=True, test_only=True, help="Order faults of network and disk (tests only).",
+        admin_only=True,
+        test_only=True,
+        help="Order faults of network and disk (tests only).",
     ),
     Command(
-        "configureFailPoint", configure_fail_point, (Field("mode"), Field("data")),
-        target="string", admin_only=True, test_only=True, write_concern=True,
+        "configureFailPoint",
+        configure_fail_point,
+        (Field("mode"), Field("data")),
+        target="string",
+        admin_only=True,
+        test_only=True,
+        write_concern=True,
         help="Order a fault (tests only).",
     ),
     Command(
-        "waitForFailPoint", wait_for_fail_point, (Field("timesEntered", required=True),),
-        target="string", admin_only=True, test_only=True,
+        "waitForFailPoint",
+        wait_for_fail_point,
+        (Field("timesEntered", required=True),),
+        target="string",
+        admin_only=True,
+        test_only=True,
         help="Wait for a fault to happen (tests only).",
     ),
     Command(
-        "testVersion2", test_version_2, test_only=True,
+        "testVersion2",
+        test_version_2,
+        test_only=True,
         help="Be refused with apiStrict (tests only).",
     ),
 )

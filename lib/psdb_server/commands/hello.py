@@ -75,14 +75,10 @@ def _known_version(request: Request) -> tuple[ObjectId, int] | None:
             )
         return None
     if "maxAwaitTimeMS" not in request.args:
-        raise MongoError(
-            31368, "A request with a 'topologyVersion' must include 'maxAwaitTimeMS'"
-        )
+        raise MongoError(31368, "A request with a 'topologyVersion' must include 'maxAwaitTimeMS'")
     process, counter = version.get("processId"), version.get("counter")
     if type(process) is not ObjectId or type(counter) is not Int64:
-        raise MongoError(
-            Code.TYPE_MISMATCH, "topologyVersion must hold processId and counter"
-        )
+        raise MongoError(Code.TYPE_MISMATCH, "topologyVersion must hold processId and counter")
     return process, counter
 
 
@@ -177,8 +173,10 @@ def _take_metadata(request: Request) -> None:
         )
     request.connection.client = client
     request.log.bind(component="NETWORK").info(
-        51800, "client metadata",
-        remote=request.connection.peer_name, client=f"conn{request.connection.id}",
+        51800,
+        "client metadata",
+        remote=request.connection.peer_name,
+        client=f"conn{request.connection.id}",
         doc={"driver": client["driver"], "os": {"type": client["os"]["type"]}},
     )
 
@@ -198,15 +196,18 @@ _FIELDS = (
 
 COMMANDS = (
     Command(
-        "hello", hello, _FIELDS, strict=False, api_v1=True, quiet=True,
+        "hello",
+        hello,
+        _FIELDS,
+        strict=False,
+        api_v1=True,
+        quiet=True,
         help="Describe this server's role and limits.",
     ),
     Command(
-        "isMaster", hello, _FIELDS, strict=False, quiet=True,
-        help="The legacy spelling of hello.",
+        "isMaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy spelling of hello."
     ),
     Command(
-        "ismaster", hello, _FIELDS, strict=False, quiet=True,
-        help="The legacy spelling of hello.",
+        "ismaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy spelling of hello."
     ),
 )

@@ -117,14 +117,14 @@ async def features(_request: Request) -> Reply:
 COMMANDS = (
     Command("buildInfo", build_info, help="Tell version and build."),
     Command(
-        "connectionStatus", connection_status,
-        (Field("showPrivileges", "safe bool"),), api_v1=False,
+        "connectionStatus",
+        connection_status,
+        (Field("showPrivileges", "safe bool"),),
+        api_v1=False,
         help="Tell which users are authenticated on this connection.",
     ),
     Command("features", features, (Field("oidReset", "safe bool"),), help="Legacy probe."),
-    Command(
-        "getCmdLineOpts", get_cmd_line_opts, admin_only=True, help="Return the command line.",
-    ),
+    Command("getCmdLineOpts", get_cmd_line_opts, admin_only=True, help="Return the command line."),
     Command("getLog", get_log, target="text", admin_only=True, help="Return recent log lines."),
     Command("hostInfo", host_info, help="Describe the machine."),
     Command("listCommands", list_commands, strict=False, help="List the commands."),

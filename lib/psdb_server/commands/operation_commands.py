@@ -29,9 +29,7 @@ _COMMAND_BYTES_MAX: Final = 1000
 """With `truncateOps` a command that takes more is shown as the beginning of its text."""
 
 
-def operation_rows(
-    node: Node, options: Document, *, forwarded: bool = True
-) -> list[Document]:
+def operation_rows(node: Node, options: Document, *, forwarded: bool = True) -> list[Document]:
     """Return the rows of `$currentOp`: operations, then what is idle and asked for.
 
     Args:
@@ -46,7 +44,8 @@ def operation_rows(
     if options.get("idleConnections") and node.server is not None:
         busy = {op.connection.id for op in node.operations.running.values() if op.connection}
         rows += [
-            _idle_connection(node, connection) for connection in node.server.connections
+            _idle_connection(node, connection)
+            for connection in node.server.connections
             if connection.id not in busy
         ]
     if options.get("idleCursors"):
@@ -125,7 +124,8 @@ def _truncate(row: Document) -> None:
 def filtered(request: Request, rows: list[Document]) -> list[Document]:
     """Return the rows that the further fields of a `currentOp` command choose."""
     spec = {
-        name: value for name, value in request.body.items()
+        name: value
+        for name, value in request.body.items()
         if name not in OWN_FIELDS and name not in GENERIC_FIELDS
     }
     if not spec:
@@ -144,7 +144,9 @@ async def current_op(request: Request) -> Reply:
     """List running operations; further fields are a filter over the rows."""
     node = request.node
     rows = own_rows(
-        node, request.connection, operation_rows(node, stage_options(request.body)),
+        node,
+        request.connection,
+        operation_rows(node, stage_options(request.body)),
         everybodys=not request.body.get("$ownOps"),
     )
     reply: Document = {"inprog": filtered(request, rows)}
@@ -162,9 +164,7 @@ def check_opid(given: Any) -> int:
         )
     opid = CHECKS["whole"](given, "killOp.op")
     if not -(2**31) <= opid < 2**31:
-        raise MongoError(
-            26823, f"invalid op : {opid}. Op ID cannot be represented with 32 bits"
-        )
+        raise MongoError(26823, f"invalid op : {opid}. Op ID cannot be represented with 32 bits")
     return int(opid)
 
 
@@ -179,10 +179,7 @@ async def kill_op(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "currentOp", current_op, admin_only=True, strict=False, help="List running operations.",
+        "currentOp", current_op, admin_only=True, strict=False, help="List running operations."
     ),
-    Command(
-        "killOp", kill_op, strict=False, admin_only=True,
-        help="Ask an operation to stop.",
-    ),
+    Command("killOp", kill_op, strict=False, admin_only=True, help="Ask an operation to stop."),
 )

@@ -13,8 +13,11 @@ from psdb_server.parameters import PARAMETERS, Parameter, check_names
 
 _OPTIONS: Final = FieldSet(
     "getParameter",
-    (Field("showDetails", "safe bool"), Field("allParameters", "safe bool"),
-     Field("setAt", "string")),
+    (
+        Field("showDetails", "safe bool"),
+        Field("allParameters", "safe bool"),
+        Field("setAt", "string"),
+    ),
 )
 
 
@@ -47,7 +50,8 @@ async def get_parameter(request: Request) -> Reply:
     reply: Document = {
         name: _shown(row, await value_of(name), details=options.get("showDetails", False))
         for name, row in PARAMETERS.items()
-        if _set_at(row, options.get("setAt")) and (everything or name in request.body)
+        if _set_at(row, options.get("setAt"))
+        and (everything or name in request.body)
         and request.node.parameters[name] != ""
     }
     if not reply:
@@ -57,10 +61,7 @@ async def get_parameter(request: Request) -> Reply:
 
 async def set_parameter(request: Request) -> Reply:
     """Change parameters at run time; returns what the first of them `was`."""
-    names = [
-        name for name in request.body
-        if name != "setParameter" and name not in GENERIC_FIELDS
-    ]
+    names = [name for name in request.body if name != "setParameter" and name not in GENERIC_FIELDS]
     if not names:
         raise MongoError(
             Code.INVALID_OPTIONS, "no option found to set, use help:true to see options "
@@ -75,11 +76,17 @@ async def set_parameter(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "getParameter", get_parameter, admin_only=True, strict=False,
+        "getParameter",
+        get_parameter,
+        admin_only=True,
+        strict=False,
         help="Return server parameters.",
     ),
     Command(
-        "setParameter", set_parameter, admin_only=True, strict=False,
+        "setParameter",
+        set_parameter,
+        admin_only=True,
+        strict=False,
         help="Change a server parameter.",
     ),
 )

@@ -19,13 +19,19 @@ _WHICH = (Field("id", "string"), Field("name", "string"))
 
 COMMANDS = (
     Command(
-        "createSearchIndexes", refuse, (Field("indexes", "objects", required=True),),
-        target="string", help=_HELP,
+        "createSearchIndexes",
+        refuse,
+        (Field("indexes", "objects", required=True),),
+        target="string",
+        help=_HELP,
     ),
     Command("dropSearchIndex", refuse, _WHICH, target="string", help=_HELP),
     Command("listSearchIndexes", refuse, _WHICH, target="string", help=_HELP),
     Command(
-        "updateSearchIndex", refuse, (*_WHICH, Field("definition", "object", required=True)),
-        target="string", help=_HELP,
+        "updateSearchIndex",
+        refuse,
+        (*_WHICH, Field("definition", "object", required=True)),
+        target="string",
+        help=_HELP,
     ),
 )

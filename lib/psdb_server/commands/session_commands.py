@@ -32,8 +32,12 @@ _USER: Final = (Field("user", "string", required=True), Field("db", "string", re
 _USERS: Final = FieldSet(_PATHS["killAllSessions"], _USER)
 _PATTERN: Final = FieldSet(
     _PATHS["killAllSessionsByPattern"],
-    (Field("lsid", "object"), Field("uid", "binary"), Field("users", "objects"),
-     Field("roles", "objects")),
+    (
+        Field("lsid", "object"),
+        Field("uid", "binary"),
+        Field("users", "objects"),
+        Field("roles", "objects"),
+    ),
 )
 _PATTERN_LSID: Final = FieldSet(
     f"{_PATTERN.owner}.lsid",
@@ -60,9 +64,7 @@ def _listed(request: Request) -> list[Document]:
 def _sessions(request: Request) -> list[SessionId]:
     values = _listed(request)
     if len(values) > SESSIONS_MAX:
-        raise MongoError(
-            Code.BAD_VALUE, f"Cannot take more than {SESSIONS_MAX} sessions at a time"
-        )
+        raise MongoError(Code.BAD_VALUE, f"Cannot take more than {SESSIONS_MAX} sessions at a time")
     return [parse_lsid(value, _PATHS[request.command.name]) for value in values]
 
 
@@ -130,8 +132,7 @@ def _parse_pattern(spec: Document) -> Document:
         pattern["lsid"] = SessionId.read(pattern["lsid"])
     if len(pattern.get("uid", NOBODY)) != len(NOBODY):
         raise MongoError(
-            Code.UNSUPPORTED_FORMAT,
-            f"Unsupported SHA256Block hash length: {len(pattern['uid'])}",
+            Code.UNSUPPORTED_FORMAT, f"Unsupported SHA256Block hash length: {len(pattern['uid'])}"
         )
     pattern["users"] = [_PATTERN_USERS.parse(user) for user in pattern.get("users", ())]
     for role in pattern.get("roles", ()):
@@ -180,13 +181,14 @@ COMMANDS = (
     Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
     Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
     Command(
-        "killAllSessionsByPattern", kill_all_sessions_by_pattern, strict=False,
+        "killAllSessionsByPattern",
+        kill_all_sessions_by_pattern,
+        strict=False,
         help="Kill the sessions that patterns match.",
     ),
     Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
     Command(
-        "refreshSessions", refresh_sessions, api_v1=True,
-        help="Note that sessions are in use.",
+        "refreshSessions", refresh_sessions, api_v1=True, help="Note that sessions are in use."
     ),
     Command("startSession", start_session, strict=False, help="Make a session id."),
 )

@@ -7,11 +7,13 @@ from typing import Final
 from psdb_server.arguments.fields import Field
 
 DEFAULT_CONCERNS: Final = (
-    Field("defaultReadConcern", "object"), Field("defaultWriteConcern", "object"),
+    Field("defaultReadConcern", "object"),
+    Field("defaultWriteConcern", "object"),
 )
 IN_MEMORY: Final = (Field("inMemory", "bool"),)
 METADATA: Final = (
-    Field("db", "string"), Field("collection", "string"),
+    Field("db", "string"),
+    Field("collection", "string"),
     Field("apiParameters", "object", required=True),
 )
 OMIT_IN_FTDC: Final = (Field("omitInFTDC", "bool"),)

@@ -95,7 +95,8 @@ def _load(node: Node) -> Document:
         share = min(1.0, (seconds - before) / (now - then))
         counters.busy = now, seconds, share
     return {
-        "coreShare": round(share, 2), "processIsTheLimit": share >= _BUSY_SHARE,
+        "coreShare": round(share, 2),
+        "processIsTheLimit": share >= _BUSY_SHARE,
         "expressRequests": Int64(counters.express),
     }
 
@@ -167,7 +168,8 @@ def _metrics(node: Node) -> Document:
             "open": {
                 "noTimeout": Int64(sum(c.no_timeout for c in cursors.open.values())),
                 "pinned": Int64(sum(c.in_use for c in cursors.open.values())),
-            } | node.open_cursors(),
+            }
+            | node.open_cursors(),
             "timedOut": Int64(cursors.timed_out),
             "totalOpened": Int64(node.cursors_opened()),
         },
@@ -180,18 +182,23 @@ def _metrics(node: Node) -> Document:
             "killedDueToMaxTimeMSExpired": Int64(errors[Code.MAX_TIME_MS_EXPIRED]),
             "writeConflicts": Int64(errors[Code.WRITE_CONFLICT]),
         },
-        "queryExecutor": {
-            "scanned": Int64(counters.keys), "scannedObjects": Int64(counters.docs),
-        },
+        "queryExecutor": {"scanned": Int64(counters.keys), "scannedObjects": Int64(counters.docs)},
     }
 
 
 def _transactions(_node: Node) -> Document:
     """Tell of transactions: there are none yet."""
     names = (
-        "currentActive", "currentInactive", "currentOpen", "totalAborted", "totalCommitted",
-        "totalStarted", "totalPrepared", "totalPreparedThenCommitted",
-        "totalPreparedThenAborted", "currentPrepared",
+        "currentActive",
+        "currentInactive",
+        "currentOpen",
+        "totalAborted",
+        "totalCommitted",
+        "totalStarted",
+        "totalPrepared",
+        "totalPreparedThenCommitted",
+        "totalPreparedThenAborted",
+        "currentPrepared",
     )
     return dict.fromkeys(names, Int64(0))
 
@@ -214,7 +221,10 @@ _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
 
 COMMANDS = (
     Command(
-        "getDiagnosticData", diagnostic_data, strict=False, admin_only=True,
+        "getDiagnosticData",
+        diagnostic_data,
+        strict=False,
+        admin_only=True,
         help="Return the state of this moment for monitoring.",
     ),
     Command("serverStatus", server_status, strict=False, help="Report counters and state."),

@@ -86,8 +86,12 @@ class Counters:
         """Return the `asserts`: what users were told, and what went wrong here (`regular`)."""
         internal = self.errors[Code.INTERNAL_ERROR]
         return {
-            "regular": internal, "warning": 0, "msg": 0,
-            "user": self.errors.total() - internal, "tripwire": 0, "rollovers": 0,
+            "regular": internal,
+            "warning": 0,
+            "msg": 0,
+            "user": self.errors.total() - internal,
+            "tripwire": 0,
+            "rollovers": 0,
         }
 
 

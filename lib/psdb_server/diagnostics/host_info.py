@@ -70,7 +70,8 @@ def _cpus() -> list[dict[str, str]]:
             name.strip(): value.strip()
             for name, _, value in (line.partition(":") for line in block.splitlines())
         }
-        for block in _text(_CPUS).split("\n\n") if block
+        for block in _text(_CPUS).split("\n\n")
+        if block
     ]
 
 

@@ -15,33 +15,64 @@ from psdb_server.arguments.numbers import coerced, is_number
 from psdb_world.log import Logger
 
 _TREE: Final[Document] = {
-    "accessControl": {}, "assert": {}, "command": {}, "control": {}, "executor": {}, "geo": {},
-    "globalIndex": {}, "index": {},
+    "accessControl": {},
+    "assert": {},
+    "command": {},
+    "control": {},
+    "executor": {},
+    "geo": {},
+    "globalIndex": {},
+    "index": {},
     "network": {"asio": {}, "bridge": {}, "connectionPool": {}},
     "processHealth": {},
     "query": {"optimizer": {}, "ce": {}, "rejected": {}},
     "queryStats": {},
     "replication": {"election": {}, "heartbeats": {}, "initialSync": {}, "rollback": {}},
     "sharding": {
-        "rangeDeleter": {}, "shardingCatalogRefresh": {}, "migration": {}, "reshard": {},
+        "rangeDeleter": {},
+        "shardingCatalogRefresh": {},
+        "migration": {},
+        "reshard": {},
         "migrationPerf": {},
     },
     "storage": {
-        "recovery": {}, "journal": {},
+        "recovery": {},
+        "journal": {},
         "wt": {
-            "wtBackup": {}, "wtCheckpoint": {}, "wtCompact": {}, "wtEviction": {}, "wtHS": {},
-            "wtRecovery": {}, "wtRTS": {}, "wtSalvage": {}, "wtTiered": {}, "wtTimestamp": {},
-            "wtTransaction": {}, "wtVerify": {}, "wtWriteLog": {},
+            "wtBackup": {},
+            "wtCheckpoint": {},
+            "wtCompact": {},
+            "wtEviction": {},
+            "wtHS": {},
+            "wtRecovery": {},
+            "wtRTS": {},
+            "wtSalvage": {},
+            "wtTiered": {},
+            "wtTimestamp": {},
+            "wtTransaction": {},
+            "wtVerify": {},
+            "wtWriteLog": {},
         },
         "magicRestore": {},
     },
-    "write": {}, "ftdc": {}, "transaction": {}, "tenantMigration": {}, "test": {},
-    "resourceConsumption": {}, "streams": {},
+    "write": {},
+    "ftdc": {},
+    "transaction": {},
+    "tenantMigration": {},
+    "test": {},
+    "resourceConsumption": {},
+    "streams": {},
 }
 _IN_LOG: Final = {
-    "command": "COMMAND", "control": "CONTROL", "index": "INDEX", "network": "NETWORK",
-    "replication": "REPL", "replication.heartbeats": "REPL_HB", "sharding": "SHARDING",
-    "storage": "STORAGE", "storage.recovery": "RECOVERY",
+    "command": "COMMAND",
+    "control": "CONTROL",
+    "index": "INDEX",
+    "network": "NETWORK",
+    "replication": "REPL",
+    "replication.heartbeats": "REPL_HB",
+    "sharding": "SHARDING",
+    "storage": "STORAGE",
+    "storage.recovery": "RECOVERY",
 }
 """The components that write lines here."""
 VERBOSITY_MAX: Final = 5
@@ -80,13 +111,11 @@ def _level(value: Any, where: str) -> int:
         level = coerced(value, 32)
     except ValueError as error:
         raise MongoError(
-            Code.BAD_VALUE,
-            f"Expected {where} to be safely cast to integer, but could not: {error}",
+            Code.BAD_VALUE, f"Expected {where} to be safely cast to integer, but could not: {error}"
         ) from None
     if level < -1:
         raise MongoError(
-            Code.BAD_VALUE,
-            f"Expected {where} to be greater than or equal to -1, but found {level}",
+            Code.BAD_VALUE, f"Expected {where} to be greater than or equal to -1, but found {level}"
         )
     return min(level, VERBOSITY_MAX)
 

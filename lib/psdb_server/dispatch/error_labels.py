@@ -43,7 +43,8 @@ STATE_CHANGE_CODES: Final = frozenset(
 )
 """With these goes the `topologyVersion`: a client learns whether it knows of the change already."""
 ORDERED_CHANGE_CODES: Final = STATE_CHANGE_CODES - {
-    int(Code.INTERRUPTED_AT_SHUTDOWN), int(Code.SHUTDOWN_IN_PROGRESS),
+    int(Code.INTERRUPTED_AT_SHUTDOWN),
+    int(Code.SHUTDOWN_IN_PROGRESS),
 }
 """Those with which it goes when `failCommand` has made the error."""
 
@@ -99,7 +100,9 @@ def with_stream_label(error: MongoError) -> MongoError:
 def _is_change_stream(body: Document) -> bool:
     pipeline = body.get("pipeline")
     return (
-        type(pipeline) is list and bool(pipeline) and type(pipeline[0]) is dict
+        type(pipeline) is list
+        and bool(pipeline)
+        and type(pipeline[0]) is dict
         and "$changeStream" in pipeline[0]
     )
 

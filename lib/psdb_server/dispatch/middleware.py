@@ -108,9 +108,7 @@ class MiddlewareStack:
             users: It matters which user sends them.
 
         """
-        return {
-            name: self._way(row, users) for name, row in table.items() if row.run is not None
-        }
+        return {name: self._way(row, users) for name, row in table.items() if row.run is not None}
 
     def _way(self, command: Command, users: bool) -> HandlerChain:
         assert command.run is not None

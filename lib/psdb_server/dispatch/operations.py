@@ -54,10 +54,15 @@ class Execution(Protocol):
         """Return how many keys and documents were looked at so far."""
         ...
 
+
 INTERRUPTION_CODES: Final = frozenset(
     {
-        int(Code.CLIENT_DISCONNECT), int(Code.INTERRUPTED), int(Code.MAX_TIME_MS_EXPIRED),
-        int(Code.LOCK_TIMEOUT), int(Code.NO_SUCH_TRANSACTION), int(Code.SNAPSHOT_UNAVAILABLE),
+        int(Code.CLIENT_DISCONNECT),
+        int(Code.INTERRUPTED),
+        int(Code.MAX_TIME_MS_EXPIRED),
+        int(Code.LOCK_TIMEOUT),
+        int(Code.NO_SUCH_TRANSACTION),
+        int(Code.SNAPSHOT_UNAVAILABLE),
         int(Code.WRITE_CONFLICT),
     }
 )

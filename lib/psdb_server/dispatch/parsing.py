@@ -26,9 +26,7 @@ _KNOWN_BODIES_MAX: Final = 512
 _KNOWN_BODY_BYTES_MAX: Final = 512
 
 
-Parsed: TypeAlias = tuple[
-    Command, str, str, Any, Document, Generic, dict[str, list[bytes]]
-]
+Parsed: TypeAlias = tuple[Command, str, str, Any, Document, Generic, dict[str, list[bytes]]]
 """Command, name as sent, database, target, fields, generic arguments, sequences: all of a request
 that does not change when it is sent again."""
 
@@ -90,8 +88,10 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
     command = node.table.get(name)
     if command is None or command.run is None or command.test_only:
         command = node.find_command(name)
-    if node.asks_users and connection.account is None and not (
-        connection.kind is PeerKind.SERVER or message.internal
+    if (
+        node.asks_users
+        and connection.account is None
+        and not (connection.kind is PeerKind.SERVER or message.internal)
     ):
         check_login(node, connection, command)
     if name in ALIASES:
@@ -118,7 +118,8 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
         parsed = _checked(command, name, db, body, message.generic, sequences)
     time = parsed[5].cluster_time
     if time > node.clock.number and (
-        connection.kind is PeerKind.SERVER or message.internal
+        connection.kind is PeerKind.SERVER
+        or message.internal
         or node.proofs.holds(body["$clusterTime"])
     ):
         node.clock.observe_number(time)
@@ -128,7 +129,11 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
 
 
 def _checked(
-    command: Command, name: str, db: str, body: Document, generic: Generic | None,
+    command: Command,
+    name: str,
+    db: str,
+    body: Document,
+    generic: Generic | None,
     sequences: dict[str, list[bytes]],
 ) -> Parsed:
     """Check all fields; the generic arguments unless a router in this process has done so."""
@@ -184,9 +189,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
     return sequences
 
 
-def _check_sender(
-    connection: Connection, message: Message, command: Command, field: str
-) -> None:
+def _check_sender(connection: Connection, message: Message, command: Command, field: str) -> None:
     """Refuse a field that a client has not to send, as one that nobody knows."""
     if connection.kind is not PeerKind.SERVER and not message.internal:
         raise MongoError(40415, f"BSON field '{command.name}.{field}' is an unknown field.")
@@ -216,5 +219,5 @@ def _begin(
     if generic.max_time_ms:
         op.limit(generic.max_time_ms)
     return Request(
-        node, command, name, db, target, args, generic, body, sequences, message, connection, op,
+        node, command, name, db, target, args, generic, body, sequences, message, connection, op
     )

@@ -34,9 +34,15 @@ _EMPTY_SUCCESS_BYTES: Final = _INT32.size + _END.size
 
 
 def cursor_elements(
-    cursor_id: int, ns: str, batch: list[bytes], batch_name: bytes, *, partial: bool = False,
+    cursor_id: int,
+    ns: str,
+    batch: list[bytes],
+    batch_name: bytes,
+    *,
+    partial: bool = False,
     at: Timestamp | None = None,
-    resume_token: str | None = None, invalidated: bool = False,
+    resume_token: str | None = None,
+    invalidated: bool = False,
 ) -> bytes:
     """Return the `cursor` element of a find, aggregate or getMore reply.
 
@@ -54,10 +60,17 @@ def cursor_elements(
     name = ns.encode()
     body = b"".join(
         (
-            b"\x04", batch_name, b"\x00", bson_codec.array_of(batch),
+            b"\x04",
+            batch_name,
+            b"\x00",
+            bson_codec.array_of(batch),
             b"\x08partialResultsReturned\x00\x01" if partial else b"",
-            b"\x12id\x00", _INT64.pack(cursor_id),
-            b"\x02ns\x00", _INT32.pack(len(name) + 1), name, b"\x00",
+            b"\x12id\x00",
+            _INT64.pack(cursor_id),
+            b"\x02ns\x00",
+            _INT32.pack(len(name) + 1),
+            name,
+            b"\x00",
             b"" if at is None else b"\x11atClusterTime\x00" + _TIMESTAMP.pack(at.inc, at.time),
             b"" if resume_token is None else _token_element(resume_token),
             b"\x08invalidated\x00\x01" if invalidated else b"",
@@ -98,8 +111,14 @@ def read_cursor(reply_body: bytes) -> tuple[int, str] | None:
 def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes:
     """Return the `$clusterTime` and `operationTime` elements of a reply, of times as numbers."""
     return _TIMES.pack(
-        _BEFORE_TIME, cluster_time, _BEFORE_HASH, proof[0], _BEFORE_KEY, proof[1],
-        _BEFORE_OPERATION_TIME, operation_time,
+        _BEFORE_TIME,
+        cluster_time,
+        _BEFORE_HASH,
+        proof[0],
+        _BEFORE_KEY,
+        proof[1],
+        _BEFORE_OPERATION_TIME,
+        operation_time,
     )
 
 
@@ -120,9 +139,19 @@ def success(
 ) -> bytes:
     """Return the whole message that answers a request with some elements, `ok`, and the times."""
     size = len(elements) + _EMPTY_SUCCESS_BYTES
-    return _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size) + elements + _END.pack(
-        _OK_BEFORE_TIME, cluster_time, _BEFORE_HASH, proof[0], _BEFORE_KEY, proof[1],
-        _BEFORE_OPERATION_TIME, operation_time,
+    return (
+        _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
+        + elements
+        + _END.pack(
+            _OK_BEFORE_TIME,
+            cluster_time,
+            _BEFORE_HASH,
+            proof[0],
+            _BEFORE_KEY,
+            proof[1],
+            _BEFORE_OPERATION_TIME,
+            operation_time,
+        )
     )
 
 
@@ -172,4 +201,3 @@ def write_error(index: int, error: MongoError) -> Document:
     row |= error.extra
     row["errmsg"] = error.message
     return row
-

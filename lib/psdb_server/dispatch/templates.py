@@ -31,10 +31,19 @@ from psdb_world.hybrid_clock import time_of
 if TYPE_CHECKING:
     from psdb_server.node import Node
 
-_GENERIC: Final = frozenset({
-    "$clusterTime", "$db", "$readPreference", "apiVersion", "databaseVersion", "lsid",
-    "shardVersion", "txnNumber", "writeConcern",
-})
+_GENERIC: Final = frozenset(
+    {
+        "$clusterTime",
+        "$db",
+        "$readPreference",
+        "apiVersion",
+        "databaseVersion",
+        "lsid",
+        "shardVersion",
+        "txnNumber",
+        "writeConcern",
+    }
+)
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "_shardsvrDecideTransaction": (("commitTimestamp",), ("autocommit",)),
     "_shardsvrPrepareTransaction": ((), ("autocommit",)),
@@ -92,10 +101,34 @@ class RequestTemplate:
     """
 
     __slots__ = (
-        "_after", "_constants", "_is_of_server", "_number", "_sequence", "_session", "_tail",
-        "_tail_bytes", "_time", "account", "after", "body", "db", "elements", "generic", "head",
-        "lane", "lsid", "name", "node", "ns", "raw", "request_id", "send", "statement",
-        "target", "txn_number", "varying",
+        "_after",
+        "_constants",
+        "_is_of_server",
+        "_number",
+        "_sequence",
+        "_session",
+        "_tail",
+        "_tail_bytes",
+        "_time",
+        "account",
+        "after",
+        "body",
+        "db",
+        "elements",
+        "generic",
+        "head",
+        "lane",
+        "lsid",
+        "name",
+        "node",
+        "ns",
+        "raw",
+        "request_id",
+        "send",
+        "statement",
+        "target",
+        "txn_number",
+        "varying",
     )
     send: Send
 
@@ -260,10 +293,17 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
     body = message.decoded or {}
     name = next(iter(body), "")
     if (
-        name not in _FIELDS or type(reply) is not bytes or message.generic is None
+        name not in _FIELDS
+        or type(reply) is not bytes
+        or message.generic is None
         or not body.keys() <= _GENERIC.union((name,), *_FIELDS[name])
-        or body.get("writeConcern", {}) not in _CONCERNS or body.get("batchSize", 1) != 1
-        or (node.asks_users and connection.account is None and connection.kind is not PeerKind.SERVER)
+        or body.get("writeConcern", {}) not in _CONCERNS
+        or body.get("batchSize", 1) != 1
+        or (
+            node.asks_users
+            and connection.account is None
+            and connection.kind is not PeerKind.SERVER
+        )
         or any(len(documents) != 1 for _, documents in message.sequences)
         or not message.generic.read_concern.keys() <= {"afterClusterTime"}
         or not _has_succeeded(reply[BODY_AT:])

@@ -99,9 +99,7 @@ def parse_output(spec: Any, db: str) -> Output:
     if type(database) is not str or type(spec[kind]) is not str:
         raise MongoError(Code.TYPE_MISMATCH, "names in 'out' must be strings")
     if database in _INTERNAL:
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED, "cannot target internal database as output"
-        )
+        raise MongoError(Code.COMMAND_NOT_SUPPORTED, "cannot target internal database as output")
     check_database_name(database)
     name = check_collection_name(database, spec[kind])
     return Output("replace" if kind == "normal" else kind, database, name, "db" in spec)
@@ -145,9 +143,7 @@ class Job:
         scripts, source, scope = self._scripts, self._map, self._scope
         for start in range(0, len(batch), CALLS):
             part = batch[start : start + CALLS]
-            pairs = await scripts.run(
-                self._op, partial(scripts.map_many, source, part, scope)
-            )
+            pairs = await scripts.run(self._op, partial(scripts.map_many, source, part, scope))
             full = self._add(pairs)
             if self._size > MEMORY_BYTES_MAX:
                 full = [key for key, values in self._values.items() if len(values) > 1]
@@ -180,9 +176,7 @@ class Job:
         for start in range(0, len(keys), CALLS):
             part = keys[start : start + CALLS]
             calls = [[self._keys[key], self._values[key]] for key in part]
-            results = await scripts.run(
-                self._op, partial(scripts.call_many, source, calls, scope)
-            )
+            results = await scripts.run(self._op, partial(scripts.call_many, source, calls, scope))
             for key, result in zip(part, results, strict=True):
                 self._values[key] = [result]
 
@@ -196,9 +190,7 @@ class Job:
         scripts, source, scope = self._scripts, self._finalize, self._scope
         if source is not None:
             calls = [list(pair) for pair in pairs]
-            values = await scripts.run(
-                self._op, lambda: scripts.call_many(source, calls, scope)
-            )
+            values = await scripts.run(self._op, lambda: scripts.call_many(source, calls, scope))
             pairs = [(key, value) for (key, _old), value in zip(pairs, values, strict=True)]
         return [
             {"_id": key, "value": None if value is UNDEFINED else value} for key, value in pairs
@@ -210,13 +202,12 @@ class Job:
         keys = [order.key(document["_id"]) for document in batch]
         calls = [
             [document["_id"], [old[key], document["value"]]]
-            for key, document in zip(keys, batch, strict=True) if key in old
+            for key, document in zip(keys, batch, strict=True)
+            if key in old
         ]
         if not calls:
             return batch
-        joined = iter(await scripts.run(
-            self._op, lambda: scripts.call_many(source, calls, scope)
-        ))
+        joined = iter(await scripts.run(self._op, lambda: scripts.call_many(source, calls, scope)))
         found = [
             (key in old, document["_id"], next(joined) if key in old else document["value"])
             for key, document in zip(keys, batch, strict=True)
@@ -263,8 +254,7 @@ async def write_results(job: Job, output: Output, target: Target, env: Env) -> D
         await target.out(OutTarget(output.database, output.collection), job.results())
     else:
         merging = MergeTarget(
-            output.database, output.collection, ("_id",), "replace", None, {}, (),
-            "insert",
+            output.database, output.collection, ("_id",), "replace", None, {}, (), "insert"
         )
         results = job.results()
         if output.kind == "reduce":
@@ -282,9 +272,7 @@ async def _joined(job: Job, output: Output, target: Target, env: Env) -> AsyncIt
         yield await job.join(batch, await _existing(target, output, batch, env))
 
 
-async def _existing(
-    target: Target, output: Output, batch: Batch, env: Env
-) -> dict[bytes, Any]:
+async def _existing(target: Target, output: Output, batch: Batch, env: Env) -> dict[bytes, Any]:
     """Return the values that the target holds for the keys of a batch."""
     spec: Document = {"_id": {"$in": [document["_id"] for document in batch]}}
     found: dict[bytes, Any] = {}

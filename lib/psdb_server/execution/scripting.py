@@ -53,9 +53,7 @@ class Scripts:
         self._slot: ScriptSlot | None = None
         self.used = False
 
-    def compile_where(
-        self, source: str, scope: Document | None
-    ) -> Callable[[Document, Env], bool]:
+    def compile_where(self, source: str, scope: Document | None) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function's body or a function of `this`."""
         self.used = True
         bound = None if scope is None else to_script(scope)
@@ -140,9 +138,7 @@ class Scripts:
             self._session = self._host.session()
         return self._host
 
-    def _ask(
-        self, kind: str, source: str, calls: list[Any], scope: Any = None
-    ) -> list[Any]:
+    def _ask(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
         """Call the script process; raise 139 for what the script throws."""
         slot, seconds = self._slot, CALL_SECONDS
         if slot is None:

@@ -71,8 +71,10 @@ async def before(node: Node, connection: Connection, body: Document) -> None:
     if "errorCode" not in data:
         return
     error: Exception = MongoError(
-        int(data["errorCode"]), "Failing command via 'failCommand' failpoint",
-        labels=tuple(data.get("errorLabels", ())), extra=data.get("errorExtraInfo"),
+        int(data["errorCode"]),
+        "Failing command via 'failCommand' failpoint",
+        labels=tuple(data.get("errorLabels", ())),
+        extra=data.get("errorExtraInfo"),
     )
     raise error if "errorLabels" in data else labelled(error, body)
 

@@ -117,9 +117,7 @@ class FailPoints:
         """See whether any is on."""
         self.active = any(point.mode != "off" for point in self._points.values())
 
-    def fire(
-        self, name: str, condition: Callable[[Document], bool] = _always
-    ) -> Document | None:
+    def fire(self, name: str, condition: Callable[[Document], bool] = _always) -> Document | None:
         """Return a fail point's data when it happens here and now, None when not."""
         point = self._points[name]
         if point.mode == "off" or not condition(point.data):
@@ -129,9 +127,7 @@ class FailPoints:
         self._look()
         return point.data
 
-    def on_get_more(
-        self, connection: Connection, ns: str, *, has_time_limit: bool = False
-    ) -> None:
+    def on_get_more(self, connection: Connection, ns: str, *, has_time_limit: bool = False) -> None:
         """Let a getMore fail whose cursor was found (`failGetMoreAfterCursorCheckout`).
 
         Args:
@@ -155,7 +151,8 @@ class FailPoints:
         labels = data.get("errorLabels", ())
         raise MongoError(
             int(data.get("errorCode", Code.INTERNAL_ERROR)),
-            "Hit the 'failGetMoreAfterCursorCheckout' failpoint", labels=tuple(labels),
+            "Hit the 'failGetMoreAfterCursorCheckout' failpoint",
+            labels=tuple(labels),
         )
 
     def on_time_limit(self, body: Document) -> None:
@@ -177,14 +174,12 @@ class FailPoints:
         code = data.get("failBeforeCommitExceptionCode")
         if code is not None:
             raise MongoError(
-                int(code), f"Failing write for {shown} due to failpoint. The write must not be "
-                "reflected.",
+                int(code),
+                f"Failing write for {shown} due to failpoint. The write must not be reflected.",
             )
 
 
-def concerns(
-    data: Document, connection: Connection, ns: str, greeting: Any = None
-) -> bool:
+def concerns(data: Document, connection: Connection, ns: str, greeting: Any = None) -> bool:
     """Tell whether a client and a namespace are among those that the data name.
 
     Args:
@@ -242,9 +237,7 @@ def _parse_mode(mode: Any) -> tuple[str, int, float]:
 
 def _count(kind: str, value: Any) -> int:
     if not is_number(value):
-        raise MongoError(
-            Code.TYPE_MISMATCH, f'Expected field "{kind}" to have numeric type'
-        )
+        raise MongoError(Code.TYPE_MISMATCH, f'Expected field "{kind}" to have numeric type')
     number = int(str(value)) if type(value) not in (int, Int64, float) else int(value)
     if number < 0:
         raise MongoError(Code.BAD_VALUE, f"'{kind}' option to 'mode' must be positive")

@@ -125,9 +125,26 @@ class Cursor:
     """
 
     __slots__ = (
-        "await_data", "command", "committed", "created_ms", "failure", "id",
-        "interrupt", "last_use", "lsid", "no_timeout", "ns", "outlives", "pending", "returned",
-        "seconds_left", "snapshot", "source", "tailable", "txn_number", "user",
+        "await_data",
+        "command",
+        "committed",
+        "created_ms",
+        "failure",
+        "id",
+        "interrupt",
+        "last_use",
+        "lsid",
+        "no_timeout",
+        "ns",
+        "outlives",
+        "pending",
+        "returned",
+        "seconds_left",
+        "snapshot",
+        "source",
+        "tailable",
+        "txn_number",
+        "user",
     )
 
     def __init__(self, cursor_id: int, ns: str, source: Source, lsid: SessionId | None) -> None:
@@ -224,16 +241,19 @@ def _check_transaction(cursor: Cursor, txn_number: int | None) -> None:
         return
     if txn_number is None:
         raise MongoError(
-            50740, f"Cannot run getMore on cursor {cursor.id}, which was created in transaction "
+            50740,
+            f"Cannot run getMore on cursor {cursor.id}, which was created in transaction "
             f"{opened_in}, without a txnNumber",
         )
     if opened_in is None:
         raise MongoError(
-            50739, f"Cannot run getMore on cursor {cursor.id}, which was not created in a "
+            50739,
+            f"Cannot run getMore on cursor {cursor.id}, which was not created in a "
             f"transaction, in transaction {txn_number}",
         )
     raise MongoError(
-        50741, f"Cannot run getMore on cursor {cursor.id}, which was created in transaction "
+        50741,
+        f"Cannot run getMore on cursor {cursor.id}, which was created in transaction "
         f"{opened_in}, in transaction {txn_number}",
     )
 
@@ -261,7 +281,11 @@ class Cursors:
         return cursor
 
     def checkout(
-        self, cursor_id: int, ns: str, lsid: SessionId | None, op: Operation,
+        self,
+        cursor_id: int,
+        ns: str,
+        lsid: SessionId | None,
+        op: Operation,
         txn_number: int | None = None,
     ) -> Cursor:
         """Take a cursor for the getMore `op`; `checkin` or `end` gives it back.

@@ -15,25 +15,47 @@ from psdb_base.values import Document
 if TYPE_CHECKING:
     from psdb_server.arguments.generic import Generic
 
-ENDING: Final = frozenset({
-    "_shardsvrDecideTransaction", "_shardsvrPrepareTransaction", "abortTransaction",
-    "commitTransaction", "coordinateCommitTransaction",
-})
+ENDING: Final = frozenset(
+    {
+        "_shardsvrDecideTransaction",
+        "_shardsvrPrepareTransaction",
+        "abortTransaction",
+        "commitTransaction",
+        "coordinateCommitTransaction",
+    }
+)
 """The commands that end a transaction, those between servers among them."""
 ALLOWED: Final = ENDING | {
-    "_shardsvrFindForWrite", "aggregate", "bulkWrite", "create", "createIndexes", "delete",
-    "distinct", "find", "findAndModify", "getMore", "insert", "killCursors", "update",
+    "_shardsvrFindForWrite",
+    "aggregate",
+    "bulkWrite",
+    "create",
+    "createIndexes",
+    "delete",
+    "distinct",
+    "find",
+    "findAndModify",
+    "getMore",
+    "insert",
+    "killCursors",
+    "update",
 }
 """The commands that may be part of one."""
-_WITHOUT_SESSION: Final = frozenset({
-    "buildInfo", "configureFailPoint", "connectionStatus", "hello", "isMaster", "listCommands",
-    "ping",
-})
+_WITHOUT_SESSION: Final = frozenset(
+    {
+        "buildInfo",
+        "configureFailPoint",
+        "connectionStatus",
+        "hello",
+        "isMaster",
+        "listCommands",
+        "ping",
+    }
+)
 _NOT_FIRST: Final = {
     "abortTransaction": "Cannot start a transaction with an abort",
     "commitTransaction": "Cannot start a transaction with a commit",
-    "killCursors":
-        "Cannot run killCursors as the first operation in a multi-document transaction.",
+    "killCursors": "Cannot run killCursors as the first operation in a multi-document transaction.",
 }
 _LEVELS: Final = (None, "local", "majority", "snapshot")
 

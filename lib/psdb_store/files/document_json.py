@@ -61,7 +61,8 @@ def id_keys(ids: list[Any], collation: order.Collation | None, *, has_forms: boo
     if not has_forms or dict not in set(map(type, ids)):
         return order.keys(ids, collation)
     return [
-        order.OBJECT_ID_LEAD + bytes.fromhex(one["$oid"]) if type(one) is dict and "$oid" in one
+        order.OBJECT_ID_LEAD + bytes.fromhex(one["$oid"])
+        if type(one) is dict and "$oid" in one
         else order.key(from_json({"_id": one})["_id"], collation)
         for one in ids
     ]

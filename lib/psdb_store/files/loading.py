@@ -88,8 +88,12 @@ class _Progress:
 
 
 async def load_collections(
-    world: World, cold: RecordCache, catalog: Catalog, rows: list[dict[str, Any]],
-    options: StoreOptions, at: int,
+    world: World,
+    cold: RecordCache,
+    catalog: Catalog,
+    rows: list[dict[str, Any]],
+    options: StoreOptions,
+    at: int,
 ) -> None:
     """Make the collections that a manifest names, and read their files.
 
@@ -115,8 +119,11 @@ async def load_collections(
             progress.finished += c.count
             if c.count >= _WORTH_TELLING_DOCUMENTS:
                 log.info(
-                    7100005, "Loaded a collection",
-                    ns=c.ns, documents=c.count, bytes=c.storage_size_bytes,
+                    7100005,
+                    "Loaded a collection",
+                    ns=c.ns,
+                    documents=c.count,
+                    bytes=c.storage_size_bytes,
                 )
         c.next_rid = max(c.next_rid, fields["nextRid"])
         c.saved_rid = c.next_rid - 1
@@ -124,7 +131,12 @@ async def load_collections(
 
 
 async def load_collection(
-    world: World, cold: RecordCache, c: Collection, fields: dict[str, Any], options: StoreOptions, at: int,
+    world: World,
+    cold: RecordCache,
+    c: Collection,
+    fields: dict[str, Any],
+    options: StoreOptions,
+    at: int,
     progress: _Progress,
 ) -> None:
     """Read a collection's data file into its records, and fill its indexes.
@@ -143,7 +155,9 @@ async def load_collection(
     disk, entry = world.disk, fields["files"][0]
     path = cold.full_path(entry["path"])
     check_exists(disk, path)
-    c.data = DataFile(entry["path"], CachedFile(cold, entry["path"]), entry["bytes"], entry["lines"])
+    c.data = DataFile(
+        entry["path"], CachedFile(cold, entry["path"]), entry["bytes"], entry["lines"]
+    )
     lazy = fields["count"] > options.eager_documents and "dataSize" in fields
     loader = _Loader(c, c.data.home, at, lazy=lazy)
     building = collector.building if options.set_apart else nullcontext

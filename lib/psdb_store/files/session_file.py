@@ -48,7 +48,10 @@ class SessionFile:
         return [] if self._data is None else [file_fields(self._data)]
 
     async def save(
-        self, engine: Engine, changed: list[SessionId], records: dict[SessionId, SessionRecord],
+        self,
+        engine: Engine,
+        changed: list[SessionId],
+        records: dict[SessionId, SessionRecord],
         take_number: Callable[[], int],
     ) -> str | None:
         """Make the sessions that changed durable; return the path of a file that was replaced.

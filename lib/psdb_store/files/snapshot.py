@@ -182,9 +182,7 @@ class Incoming:
         await self._disk.submit(THREAD, self._close)
         await self._disk.submit(THREAD, self._secure_folders)
         for file in self._files:
-            await verify(
-                self._disk, self._path(file), file, self._engine.options.block_bytes
-            )
+            await verify(self._disk, self._path(file), file, self._engine.options.block_bytes)
 
     def _secure_folders(self) -> None:
         """Make the names of all files and of their folders durable, each folder once."""
@@ -231,7 +229,10 @@ class Incoming:
         folder = f"{self._engine.dbpath}/journal"
         before = self.position
         segment = Segment(
-            segment_name(before.index + 1), before, None, self._engine.world.clock.now_ms(),
+            segment_name(before.index + 1),
+            before,
+            None,
+            self._engine.world.clock.now_ms(),
             format=entries_of(self.manifest),
         )
         path = f"{folder}/{segment.name}{NEW_SUFFIX}"
@@ -254,4 +255,3 @@ def _parse(line: bytes) -> dict[str, Any]:
     manifest = parse_sealed("the snapshot's manifest", line, "manifest", FORMAT)
     del manifest["c"]  # the checksum
     return with_plain_paths(manifest)
-

@@ -70,12 +70,15 @@ def _of_places(doc: Document, name: str, direction: Any, mask: int) -> MongoErro
 
 
 def _in_plane(doc: Document, name: str, direction: Any, _mask: int) -> MongoError | None:
-    values = () if direction != "2d" else paths.values_along(
-        doc, paths.split(name), expand_leaf=False
+    values = (
+        () if direction != "2d" else paths.values_along(doc, paths.split(name), expand_leaf=False)
     )
     for value in values:
-        if type(value) is list and value and type(value[0]) in (dict, list) and any(
-            type(item) not in (dict, list) for item in value
+        if (
+            type(value) is list
+            and value
+            and type(value[0]) in (dict, list)
+            and any(type(item) not in (dict, list) for item in value)
         ):
             return MongoError(
                 _NOT_A_PLACE, "location object expected, location array not in correct format"
@@ -90,11 +93,13 @@ def _beside_text(doc: Document, name: str, _direction: Any, _mask: int) -> Mongo
     if not any(type(value) is list for value in values):
         return None
     return MongoError(
-        _BESIDE_TEXT,
-        f"Field '{name}' of text index contains an array in document: {text_of(doc)}",
+        _BESIDE_TEXT, f"Field '{name}' of text index contains an array in document: {text_of(doc)}"
     )
 
 
 _KINDS: Final = {
-    "2d": _in_plane, "2dsphere": _of_places, "text": _beside_text, "wildcard": _beside_wildcard,
+    "2d": _in_plane,
+    "2dsphere": _of_places,
+    "text": _beside_text,
+    "wildcard": _beside_wildcard,
 }

@@ -76,9 +76,7 @@ async def stop(index: Index) -> None:
 
 
 def _aborted(index: Index, reason: str) -> MongoError:
-    return MongoError(
-        Code.INDEX_BUILD_ABORTED, f"Index build aborted: '{index.name}': {reason}"
-    )
+    return MongoError(Code.INDEX_BUILD_ABORTED, f"Index build aborted: '{index.name}': {reason}")
 
 
 def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
@@ -120,9 +118,7 @@ def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths |
     return keys, paths
 
 
-def lenient_keys(
-    index: Index, doc: Document, rid: int
-) -> tuple[list[bytes], MultikeyPaths | None]:
+def lenient_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], MultikeyPaths | None]:
     """Keys for an index being built: what it cannot take is noted and looked at at its end."""
     try:
         keys, paths = _new_keys(index, doc)

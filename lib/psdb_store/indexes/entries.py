@@ -84,7 +84,10 @@ class Entries:
         return sum(self._sizes[first:last]) - before + bisect_left(self._read(last), high)
 
     def irange(
-        self, low: bytes, high: bytes | None, inclusive: tuple[bool, bool] = (True, True),
+        self,
+        low: bytes,
+        high: bytes | None,
+        inclusive: tuple[bool, bool] = (True, True),
         reverse: bool = False,
     ) -> Iterator[bytes]:
         """Give the entries between two bounds, None for no end; nothing may change meanwhile."""

@@ -93,9 +93,7 @@ def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) 
     return keys
 
 
-def _cells_along(
-    doc: Document, parts: tuple[str, ...], cells: Cells
-) -> tuple[Iterable[int], int]:
+def _cells_along(doc: Document, parts: tuple[str, ...], cells: Cells) -> tuple[Iterable[int], int]:
     """Return the cells at a path, and the bits of the path's components that are arrays."""
     numbers: dict[int, None] = {}
     mask = 0
@@ -150,17 +148,13 @@ def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:
     if len(items) < 2:
         raise MongoError(_ONE_NUMBER, "geo field only has 1 element")
     if not is_number(items[1]):
-        raise MongoError(
-            _NOT_A_PAIR, "geo values must be 'legacy coordinate pairs' for 2d indexes"
-        )
+        raise MongoError(_NOT_A_PAIR, "geo values must be 'legacy coordinate pairs' for 2d indexes")
     point = number(items[0]), number(items[1])
     check_in_grid(_OUT_OF_GRID, grid, point, items)
     return [grid.number(point)]
 
 
-def check_in_grid(
-    code: int, grid: Grid, point: tuple[float, float], shown: Any
-) -> None:
+def check_in_grid(code: int, grid: Grid, point: tuple[float, float], shown: Any) -> None:
     """Refuse a point that the grid of a 2d index does not reach."""
     if not grid.contains(point):
         raise MongoError(

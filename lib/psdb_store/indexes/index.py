@@ -133,9 +133,7 @@ class Index:
         paths: dict[str, list[str]] = {}
         for name, mask in zip(self.key_pattern, self._masks, strict=True):
             parts = name.split(".")
-            paths[name] = [
-                ".".join(parts[: at + 1]) for at in range(len(parts)) if mask >> at & 1
-            ]
+            paths[name] = [".".join(parts[: at + 1]) for at in range(len(parts)) if mask >> at & 1]
         return paths
 
     @property

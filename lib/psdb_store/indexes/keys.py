@@ -63,9 +63,7 @@ def is_descending(direction: Any) -> bool:
     return type(direction) is not str and sign_of(direction) < 0
 
 
-def make_plain(
-    pattern: dict[str, Any], collation: Collation | None, *, sparse: bool
-) -> KeyMaker:
+def make_plain(pattern: dict[str, Any], collation: Collation | None, *, sparse: bool) -> KeyMaker:
     """Make the key function of an ordinary (ascending, descending, hashed) key pattern."""
     names = list(pattern)
     directions = list(pattern.values())
@@ -102,9 +100,7 @@ def make_plain(
     return keys
 
 
-def _single(
-    name: str, direction: Any, collation: Collation | None, sparse: bool
-) -> KeyMaker:
+def _single(name: str, direction: Any, collation: Collation | None, sparse: bool) -> KeyMaker:
     """Make the key function of one top-level field, by far the most frequent kind."""
     down = direction < 0
 

@@ -33,8 +33,7 @@ class Kind(Struct, frozen=True):
 
 def _plain(spec: Document, collation: Collation | None) -> KeyMaker:
     pattern = {
-        name: value if type(value) is str else sign_of(value)
-        for name, value in spec["key"].items()
+        name: value if type(value) is str else sign_of(value) for name, value in spec["key"].items()
     }
     return make_plain(pattern, collation, sparse=bool(spec.get("sparse", False)))
 

@@ -13,7 +13,8 @@ _LEAVES: Final = (
 
 
 _CODES: Final[dict[type, int]] = {
-    tree.ExprNode: Code.QUERY_FEATURE_NOT_ALLOWED, tree.Text: Code.BAD_VALUE,
+    tree.ExprNode: Code.QUERY_FEATURE_NOT_ALLOWED,
+    tree.Text: Code.BAD_VALUE,
 }
 
 

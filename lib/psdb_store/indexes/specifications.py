@@ -91,8 +91,13 @@ _OPTIONS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
 _NO_ENGINE: Final[Document] = {"wiredTiger": {}}
 _NOT_CLUSTERED: Final = 6492800
 _KINDS: Final = {
-    "2dsphereIndexVersion": "2dsphere", "bits": "2d", "coarsestIndexedLevel": "2dsphere",
-    "finestIndexedLevel": "2dsphere", "max": "2d", "min": "2d", "textIndexVersion": "text",
+    "2dsphereIndexVersion": "2dsphere",
+    "bits": "2d",
+    "coarsestIndexedLevel": "2dsphere",
+    "finestIndexedLevel": "2dsphere",
+    "max": "2d",
+    "min": "2d",
+    "textIndexVersion": "text",
 }
 """Options that one kind of index has; others leave them out."""
 
@@ -163,9 +168,7 @@ def check(
     return special_specifications.settle(result, kind)
 
 
-def _settle_collation(
-    result: Document, collection_collation: Document | None, kind: str
-) -> None:
+def _settle_collation(result: Document, collection_collation: Document | None, kind: str) -> None:
     asked = result.pop("collation", None)
     if asked is None and kind not in ("2d", "text"):
         asked = collection_collation
@@ -217,13 +220,14 @@ def _check_options(spec: Document) -> None:
     version = spec.get("v", 2)
     if type(version) in (float, Decimal128) and as_integer(version) is None:
         raise _refuse(
-            "Index version must be representable as a 32-bit integer, but got "
-            f"{text_of(version)}",
+            f"Index version must be representable as a 32-bit integer, but got {text_of(version)}",
             Code.BAD_VALUE,
         )
     if version not in (1, 2) or type(version) is bool:
-        raise _refuse(f"Invalid index specification {text_of(spec)}; cannot create an index with "
-                      f"v={text_of(version)}")
+        raise _refuse(
+            f"Invalid index specification {text_of(spec)}; cannot create an index with "
+            f"v={text_of(version)}"
+        )
 
 
 def _check_engine(options: Any) -> None:
@@ -245,9 +249,7 @@ def _check_kind(spec: Document, kind: str) -> None:
     if kind == "text" and any(spec["key"][name] != "text" for name in wild):
         raise _refuse("Can't use more than one index plugin for a single index.")
     if kind == "text" and any(name != "$**" for name in wild):
-        raise _refuse(
-            "Index key contains an illegal field name: field name starts with '$'."
-        )
+        raise _refuse("Index key contains an illegal field name: field name starts with '$'.")
     if kind == "wildcard" and spec.get("v") == 1:
         raise _refuse("Index type 'wildcard' is not allowed with index version v: 1")
     if "weights" in spec and (kind != "text" or type(spec["weights"]) is not dict):
@@ -335,9 +337,7 @@ def _check_field_name(name: str) -> None:
         if part == "$**" and at == len(parts) - 1:
             continue
         if part[0] == "$" and not (at > 0 and part in ("$id", "$ref", "$db")):
-            raise _refuse(
-                "Index key contains an illegal field name: field name starts with '$'."
-            )
+            raise _refuse("Index key contains an illegal field name: field name starts with '$'.")
 
 
 def _check_name(name: str) -> None:
@@ -357,7 +357,8 @@ def _check_combinations(spec: Document, kind: str) -> None:
     if len(hashed) > 1:
         raise _refuse(
             "A maximum of one index field is allowed to be hashed but found "
-            f"{len(hashed)} for 'key' {text_of(key)}", _HASHED_TWICE,
+            f"{len(hashed)} for 'key' {text_of(key)}",
+            _HASHED_TWICE,
         )
     if hashed and is_true(spec.get("unique", False)):
         raise _refuse(
@@ -504,7 +505,14 @@ def _conditions(expression: Document) -> list[Any]:
 def _options(spec: Document) -> bytes:
     """Key of the other options that must agree."""
     ignored = (
-        "v", "key", "name", "background", "unique", "sparse", "hidden", "prepareUnique",
+        "v",
+        "key",
+        "name",
+        "background",
+        "unique",
+        "sparse",
+        "hidden",
+        "prepareUnique",
         *_IDENTIFYING,
     )
     rest = {name: spec[name] for name in sorted(spec) if name not in ignored}

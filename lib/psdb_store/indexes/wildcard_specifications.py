@@ -36,9 +36,7 @@ def check_wildcard(key: Document, projection: Document | None) -> None:
     """
     wild = [name for name in key if name == "$**" or name.endswith(".$**")]
     if len(wild) > 1:
-        raise MongoError(
-            _TWO_WILDCARDS, "Index Key can contain only one wildcard index field"
-        )
+        raise MongoError(_TWO_WILDCARDS, "Index Key can contain only one wildcard index field")
     regular = [name for name in key if name != wild[0]]
     if projection is None:
         _check_regular(regular, wild[0])

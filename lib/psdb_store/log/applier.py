@@ -58,7 +58,10 @@ class Applier:
     """
 
     def __init__(
-        self, catalog: Catalog, sessions: SessionTable, prepared: PreparedTransactions,
+        self,
+        catalog: Catalog,
+        sessions: SessionTable,
+        prepared: PreparedTransactions,
         applied: Position,
     ) -> None:
         self._catalog = catalog

@@ -38,13 +38,16 @@ def key_line(pattern: KeyPattern | None, doc: Document) -> bytes:
 
 
 def inserted(
-    c: Collection, rid: int, line: bytes, pattern: KeyPattern | None, doc: Document, *,
-    upsert: bool,
+    c: Collection, rid: int, line: bytes, pattern: KeyPattern | None, doc: Document, *, upsert: bool
 ) -> bytes:
     """Say that a record is new in a sharded collection, or by an update that found nothing."""
     key = b"" if pattern is None else b'"k":%b,' % key_line(pattern, doc)
     return b'%b%d,%b"o":%b%b}' % (
-        c.log_insert, rid, key, line, b',"upsert":true' if upsert else b"",
+        c.log_insert,
+        rid,
+        key,
+        line,
+        b',"upsert":true' if upsert else b"",
     )
 
 
@@ -61,7 +64,13 @@ def all_inserted(
 
 
 def updated(
-    c: Collection, rid: int, key: bytes, raw: bytes, doc: Document, old_doc: Document, kind: str,
+    c: Collection,
+    rid: int,
+    key: bytes,
+    raw: bytes,
+    doc: Document,
+    old_doc: Document,
+    kind: str,
     along: Along | None = None,
 ) -> tuple[bytes, bytes]:
     """Say how a document was changed, or what it was replaced by.
@@ -105,9 +114,7 @@ def updated_first(
 
 def deleted(c: Collection, rid: int, key: bytes, by: str = "") -> bytes:
     """Say that a record is gone; `by` where it was not who wrote the rest of the entry."""
-    return b'%b%d,"k":%b%b}' % (
-        c.log_delete, rid, key, b',"by":"%b"' % by.encode() if by else b"",
-    )
+    return b'%b%d,"k":%b%b}' % (c.log_delete, rid, key, b',"by":"%b"' % by.encode() if by else b"")
 
 
 def with_image(effect: bytes, raw: bytes, doc: Document) -> bytes:

@@ -242,7 +242,9 @@ def _nature(format_: int, kind: str, by: str) -> bytes:
     if format_ == 1:
         return b'"kind":"%b"' % kind.encode()
     return b'"v":%d,"kind":"%b"%b' % (
-        format_, kind.encode(), b',"by":"%b"' % by.encode() if by else b"",
+        format_,
+        kind.encode(),
+        b',"by":"%b"' % by.encode() if by else b"",
     )
 
 
@@ -283,6 +285,7 @@ def entry_fields(
         _session_json(session.lsid),
         session.txn_number,
         runs_json(session.runs),
-        b"" if commit_time is None
+        b""
+        if commit_time is None
         else b',"commitTime":{"$timestamp":{"t":%d,"i":%d}}' % (commit_time.time, commit_time.inc),
     )

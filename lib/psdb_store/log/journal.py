@@ -294,7 +294,8 @@ class Journal:
             self._busy_since, padded, self._padded = self._writes, self._padded, 0
             return partial(_append_synced, self._file, data, cut=padded and segment.size)
         if (
-            segment.size > self._padded and self._disk.durable
+            segment.size > self._padded
+            and self._disk.durable
             and self._writes - self._busy_since > options.pad_after_writes
             and len(data) * _WRITES_PER_PAD <= options.pad_bytes
         ):

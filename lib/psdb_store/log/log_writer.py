@@ -46,8 +46,13 @@ class LogWriter:
     """
 
     def __init__(
-        self, world: World, clock: HybridClock, journal: Journal, state: StateMachine,
-        schedule: CheckpointSchedule, term: int,
+        self,
+        world: World,
+        clock: HybridClock,
+        journal: Journal,
+        state: StateMachine,
+        schedule: CheckpointSchedule,
+        term: int,
     ) -> None:
         self.term = term
         self.entry_format = 1
@@ -76,8 +81,13 @@ class LogWriter:
             raise self.refusal.copy()
 
     def append_write(
-        self, at: int, effects: list[bytes], applied: list[Applied], session: SessionPart | None,
-        wall_ms: int | None, by: str = "",
+        self,
+        at: int,
+        effects: list[bytes],
+        applied: list[Applied],
+        session: SessionPart | None,
+        wall_ms: int | None,
+        by: str = "",
     ) -> int:
         """Append the entry of a write unit whose effects, made at a time, are in memory."""
         if wall_ms is None:
@@ -92,8 +102,14 @@ class LogWriter:
         return entry.index
 
     def append_statement(
-        self, at: int, wall_ms: int, effect: bytes, applied: list[Applied],
-        session: SessionPart | None, by: str, acknowledge: Acknowledge,
+        self,
+        at: int,
+        wall_ms: int,
+        effect: bytes,
+        applied: list[Applied],
+        session: SessionPart | None,
+        by: str,
+        acknowledge: Acknowledge,
     ) -> None:
         """Append the entry of one effect; a lone writer's may be committed, and acknowledged, here.
 
@@ -102,10 +118,20 @@ class LogWriter:
         journal, state, schedule = self._journal, self._state, self._schedule
         index, line = journal.end.index + 1, None
         if journal.is_lone and journal.room > 0 and not state.prepared.known:
-            line = journal.write_through(entry_fields(
-                index, self.term, at, wall_ms, index - 1, "write", effect, session, by,
-                self.entry_format,
-            ))
+            line = journal.write_through(
+                entry_fields(
+                    index,
+                    self.term,
+                    at,
+                    wall_ms,
+                    index - 1,
+                    "write",
+                    effect,
+                    session,
+                    by,
+                    self.entry_format,
+                )
+            )
         if line is None:
             self.append_write(at, [effect], applied, session, wall_ms, by)
             return
@@ -123,8 +149,12 @@ class LogWriter:
             schedule.start()
 
     def append_catalog(
-        self, effects: list[bytes], wall_ms: int, on_commit: Callable[[], None],
-        on_undo: Callable[[], None], by: str = "",
+        self,
+        effects: list[bytes],
+        wall_ms: int,
+        on_commit: Callable[[], None],
+        on_undo: Callable[[], None],
+        by: str = "",
     ) -> int:
         """Append a catalog entry, which takes effect when it is committed."""
         self.check_writable()
@@ -184,8 +214,13 @@ class LogWriter:
             raise self.failure.copy()
 
     def _append(
-        self, kind: str, effects: list[bytes], session: SessionPart | None, wall_ms: int,
-        at: int = 0, by: str = "",
+        self,
+        kind: str,
+        effects: list[bytes],
+        session: SessionPart | None,
+        wall_ms: int,
+        at: int = 0,
+        by: str = "",
     ) -> TailEntry:
         """Append an entry; `at` is its time, where its effects have one already."""
         assert not self.is_closed, "a store that is closed takes no entries"
@@ -196,8 +231,16 @@ class LogWriter:
         # Each effect has a time in the oplog, and no other entry has it.
         self._clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
         fields = entry_fields(
-            index, self.term, at, wall_ms, state.versions.commit_index, kind, b",".join(effects),
-            session, by, self.entry_format,
+            index,
+            self.term,
+            at,
+            wall_ms,
+            state.versions.commit_index,
+            kind,
+            b",".join(effects),
+            session,
+            by,
+            self.entry_format,
         )
         undecided = state.prepared.oldest_undecided() if state.prepared.known else 0
         if undecided:

@@ -30,8 +30,14 @@ class RaftLog:
     """
 
     def __init__(
-        self, journal: Journal, state: StateMachine, writer: LogWriter,
-        schedule: CheckpointSchedule, *, alone: bool, saved_format: int,
+        self,
+        journal: Journal,
+        state: StateMachine,
+        writer: LogWriter,
+        schedule: CheckpointSchedule,
+        *,
+        alone: bool,
+        saved_format: int,
         recovered_terms: tuple[tuple[int, int], list[tuple[int, int]]],
     ) -> None:
         """`saved_format` is that of the last entry in the data files."""

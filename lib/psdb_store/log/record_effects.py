@@ -84,9 +84,7 @@ def _delete(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     return c, None, old
 
 
-def _new_keys(
-    index: Index, doc: Document, rid: int
-) -> tuple[list[bytes], MultikeyPaths | None]:
+def _new_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], MultikeyPaths | None]:
     return index.keys_and_paths(doc) if index.ready else lenient_keys(index, doc, rid)
 
 

@@ -53,9 +53,7 @@ class Opened(Struct, frozen=True):
     cut: tuple[str, int, str] | None
 
 
-async def open_journal(
-    world: World, folder: str, options: StoreOptions, base: Position
-) -> Opened:
+async def open_journal(world: World, folder: str, options: StoreOptions, base: Position) -> Opened:
     """Recover the journal in `folder`, of which all up to `base` is in the data files.
 
     Raises StorageDamagedError when something durable is damaged or missing.
@@ -187,7 +185,8 @@ def _start_segment(segments: list[Segment], base: Position, folder: str) -> int:
         if segments[place].before.index <= base.index:
             return place
     raise StorageDamagedError(
-        f"{folder}/{segments[0].name}", 1,
+        f"{folder}/{segments[0].name}",
+        1,
         f"the journal begins after entry {segments[0].before.index}, "
         f"the data files end at entry {base.index}",
     )
@@ -227,9 +226,7 @@ async def _scan(
     return path, number, reason
 
 
-def _remove_torn(
-    disk: Disk, folder: str, torn: list[str], end: Position, base: Position
-) -> None:
+def _remove_torn(disk: Disk, folder: str, torn: list[str], end: Position, base: Position) -> None:
     """Remove the newest file whose header is torn, unless it held durable entries."""
     for name in torn:
         path = f"{folder}/{name}"
@@ -242,7 +239,8 @@ def _check_base(scan: Scan, segment: Segment, folder: str, base: Position) -> No
     """Refuse a log that ends before the data files do."""
     if scan.end.index < base.index:
         raise StorageDamagedError(
-            f"{folder}/{segment.name}", 0,
+            f"{folder}/{segment.name}",
+            0,
             f"the log ends at entry {scan.end.index}, the data files at entry {base.index}",
         )
 
@@ -283,9 +281,11 @@ def report(world: World, opened: Opened, catalog: Catalog, started: float) -> No
             7100001, "Cut the journal at an incomplete write", file=path, line=line, reason=reason
         )
     log.info(
-        7100002, "Data files and journal are loaded",
+        7100002,
+        "Data files and journal are loaded",
         collections=len(catalog.by_uuid),
         documents=sum(c.count for c in catalog.all()),
-        entriesReplayed=len(opened.lines), lastIndex=opened.journal.end.index,
+        entriesReplayed=len(opened.lines),
+        lastIndex=opened.journal.end.index,
         seconds=round(world.clock.monotonic() - started, 3),
     )

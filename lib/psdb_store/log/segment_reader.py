@@ -30,9 +30,7 @@ class SegmentReader:
 
     """
 
-    def __init__(
-        self, disk: Disk, folder: str, segments: list[Segment], block_bytes: int
-    ) -> None:
+    def __init__(self, disk: Disk, folder: str, segments: list[Segment], block_bytes: int) -> None:
         self._disk = disk
         self._folder = folder
         self._segments = segments

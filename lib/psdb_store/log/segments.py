@@ -130,9 +130,7 @@ def parse_header(path: str, line: bytes) -> Segment | None:
         raise newer_format(path, header["format"], FORMAT)
     before = Position(header["previousIndex"], header["previousTerm"], header["previousHash"])
     name = segment_name(before.index + 1)
-    return Segment(
-        name, before, header["previousSegment"], header["wall"], format=header["format"]
-    )
+    return Segment(name, before, header["previousSegment"], header["wall"], format=header["format"])
 
 
 def entry_index(line: bytes) -> int:

@@ -14,8 +14,10 @@ from psdb_store.records.record import Record
 
 def takes_batch(c: Collection) -> bool:
     """Tell whether `insert_batch` asks all that there is to ask of a collection."""
-    return not c.options and c.claims is None and all(
-        index.ready and index.kind in ("btree", "hashed") for index in c.secondary
+    return (
+        not c.options
+        and c.claims is None
+        and all(index.ready and index.kind in ("btree", "hashed") for index in c.secondary)
     )
 
 

@@ -29,7 +29,14 @@ _RID: Final = attrgetter("rid")
 _COLUMN_BYTES: Final = 500
 _PLACE_BYTES: Final = 16
 _VALUE_BYTES: Final = {
-    DatetimeMS: 80, Int64: 128, Missing: 0, NoneType: 0, ObjectId: 96, bool: 0, float: 32, int: 32,
+    DatetimeMS: 80,
+    Int64: 128,
+    Missing: 0,
+    NoneType: 0,
+    ObjectId: 96,
+    bool: 0,
+    float: 32,
+    int: 32,
     str: 64,
 }
 """What a value of each takes, beside a string's characters."""

@@ -59,9 +59,7 @@ class Catalog:
 
     def all(self) -> list[Collection]:
         """Return every collection and view that is kept in files."""
-        return [
-            c for of_db in self.by_name.values() for c in of_db.values() if not c.virtual
-        ]
+        return [c for of_db in self.by_name.values() for c in of_db.values() if not c.virtual]
 
     def add(self, c: Collection) -> None:
         """Enter a collection under its name and uuid."""

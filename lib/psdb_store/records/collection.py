@@ -188,8 +188,14 @@ class Collection:
         return found
 
     def index_scan(
-        self, index: Index, low: bytes, high: bytes, *, after: tuple[bytes, int] | None,
-        limit: int, **bounds: Any,
+        self,
+        index: Index,
+        low: bytes,
+        high: bytes,
+        *,
+        after: tuple[bytes, int] | None,
+        limit: int,
+        **bounds: Any,
     ) -> list[tuple[bytes, int]]:
         """Return at most `limit` entries of an index; fewer mean the end. See `Index.scan`."""
         return index.scan(low, high, after=after, limit=limit, **bounds)

@@ -83,9 +83,7 @@ class MvccStore:
 
     """
 
-    def __init__(
-        self, sessions: SessionTable, history_ms: int = 0, history_bytes: int = 0
-    ) -> None:
+    def __init__(self, sessions: SessionTable, history_ms: int = 0, history_bytes: int = 0) -> None:
         self.history_ms = history_ms
         self.history_bytes = history_bytes
         self.held_ms = 0
@@ -212,8 +210,10 @@ class MvccStore:
         superseded = self._superseded
         while superseded and superseded[0][1] <= limit:
             index, at, wall, c, new, old = superseded[0]
-            if self.history_ms and wall > young_ms and (
-                wall > held_ms or self._kept_bytes <= self.history_bytes
+            if (
+                self.history_ms
+                and wall > young_ms
+                and (wall > held_ms or self._kept_bytes <= self.history_bytes)
             ):
                 return
             superseded.popleft()
@@ -269,6 +269,8 @@ def undo_effects(applied: list[Applied]) -> None:
                 index.discard(version_keys(index, new), new.rid)
             if old is not None:
                 index.add(version_keys(index, old), old.rid)
+
+
 _CROWDED: Final = 4
 """What is held may be so many times what there is room for before writes are slowed down."""
 _PAUSE_SECONDS_MAX: Final = 1.0

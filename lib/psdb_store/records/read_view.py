@@ -158,12 +158,15 @@ class Deleted:
         """Return the number of the record that had an `_id` key at the view."""
         newest = max(self._upto, versions.commit_index)
         gone = (
-            (entry.index, entry.at, where, old) for entry in reversed(versions.tail)
-            for where, new, old in entry.applied if new is None and old is not None
+            (entry.index, entry.at, where, old)
+            for entry in reversed(versions.tail)
+            for where, new, old in entry.applied
+            if new is None and old is not None
         )
         settled = (
-            (index, at, where, old) for index, at, _, where, new, old
-            in reversed(versions.superseded) if new is None
+            (index, at, where, old)
+            for index, at, _, where, new, old in reversed(versions.superseded)
+            if new is None
         )
         for index, at, where, old in chain(gone, settled):
             if index <= self._upto or at <= view.at:

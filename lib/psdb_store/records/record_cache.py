@@ -332,15 +332,20 @@ class CachedFile:
         parsed = parse_lines(text) if are_sound(lines) else []
         if [one.rid for one in parsed] != [record.rid for record in records]:
             wrong = next(
-                record for record, line in zip(records, lines, strict=True)
+                record
+                for record, line in zip(records, lines, strict=True)
                 if not is_sound(line) or line_rid(line) != (record.rid, False)
             )
             raise self._damage(self.offsets.get(wrong.rid), "the line is damaged (checksum)")
         values = [one.o for one in parsed]
-        raws = encode_plain(values) if b'{"$' not in text else [
-            read_document(value, line.count(b'{"$'))[0]
-            for value, line in zip(values, lines, strict=True)
-        ]
+        raws = (
+            encode_plain(values)
+            if b'{"$' not in text
+            else [
+                read_document(value, line.count(b'{"$'))[0]
+                for value, line in zip(values, lines, strict=True)
+            ]
+        )
         total = sum(map(len, raws))
         self._store.make_room(total)
         self._store.reads += len(records)

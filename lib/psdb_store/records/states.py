@@ -95,8 +95,14 @@ class Committed(Snapshot):
         return super().scan(after, limit, reverse)
 
     def index_scan(
-        self, index: Index, low: bytes, high: bytes, *, after: tuple[bytes, int] | None,
-        limit: int, **bounds: Any,
+        self,
+        index: Index,
+        low: bytes,
+        high: bytes,
+        *,
+        after: tuple[bytes, int] | None,
+        limit: int,
+        **bounds: Any,
     ) -> list[tuple[bytes, int]]:
         """Return about `limit` entries; fewer mean the end. See `Index.scan`."""
         if not self._versions.tail:

@@ -65,7 +65,8 @@ def effects_of(
     """
     effects = [
         b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
-        for c in made for change in _creation(c)
+        for c in made
+        for change in _creation(c)
     ]
     with engine.unit(by) as unit:
         carry_out(unit, steps, {})
@@ -75,7 +76,5 @@ def effects_of(
 
 def _creation(c: Collection) -> list[Document]:
     """Return the changes of the catalog that make a collection with its indexes."""
-    create: Document = {
-        "create": c.name, "options": c.options, "idIndex": c.indexes["_id_"].spec,
-    }
+    create: Document = {"create": c.name, "options": c.options, "idIndex": c.indexes["_id_"].spec}
     return [create, *({"createIndexes": c.name, "spec": index.spec} for index in c.secondary)]

@@ -62,9 +62,7 @@ class Prepared:
 
     """
 
-    def __init__(
-        self, lsid: SessionId, number: int, at: int, effects: Effects, index: int
-    ) -> None:
+    def __init__(self, lsid: SessionId, number: int, at: int, effects: Effects, index: int) -> None:
         self.lsid = lsid
         self.number = number
         self.at = at
@@ -117,7 +115,9 @@ class Prepared:
             if document is not None:
                 self._claim_keys(c, c.claims, document, rid)
 
-    def _claim_keys(self, c: Collection, claims: WriteIntents, document: Document, rid: int) -> None:
+    def _claim_keys(
+        self, c: Collection, claims: WriteIntents, document: Document, rid: int
+    ) -> None:
         keys = [("_id_", c.key_of(document, rid))]
         for index in c.secondary:
             if index.ready and (index.unique or index.prepare_unique):
@@ -177,9 +177,7 @@ class PreparedTransactions:
             at = number_of(Timestamp(stamp["t"], stamp["i"]))
         self.decide(entry, lsid, number, at, body["effects"])
 
-    def prepare(
-        self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects
-    ) -> Prepared:
+    def prepare(self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects) -> Prepared:
         """Enter one, with the entry that prepares it."""
         prepared = Prepared(lsid, number, entry.at, effects, entry.index)
         self._enter(prepared)
@@ -249,8 +247,11 @@ class PreparedTransactions:
         """Return the table as the manifest holds it."""
         return [
             {
-                "lsid": orjson.Fragment(one.lsid.json_bytes()), "txnNumber": one.number,
-                "time": _stamp(one.at), "effects": one.effects, "decided": one.decided != 0,
+                "lsid": orjson.Fragment(one.lsid.json_bytes()),
+                "txnNumber": one.number,
+                "time": _stamp(one.at),
+                "effects": one.effects,
+                "decided": one.decided != 0,
                 **({"commitTime": _stamp(one.decided)} if one.decided else {}),
             }
             for one in self.known.values()

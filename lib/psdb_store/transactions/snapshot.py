@@ -48,7 +48,8 @@ class Snapshot:
         """Number of documents; they are counted one by one."""
         return sum(
             self.get(rid) is not None
-            for rids in self.collection.rid_slices(None, 4096) for rid in rids
+            for rids in self.collection.rid_slices(None, 4096)
+            for rid in rids
         )
 
     @property
@@ -78,8 +79,14 @@ class Snapshot:
         return self.view.scan(self.collection, after, limit, reverse)
 
     def index_scan(
-        self, index: Index, low: bytes, high: bytes, *, after: tuple[bytes, int] | None,
-        limit: int, **bounds: Any,
+        self,
+        index: Index,
+        low: bytes,
+        high: bytes,
+        *,
+        after: tuple[bytes, int] | None,
+        limit: int,
+        **bounds: Any,
     ) -> list[tuple[bytes, int]]:
         """Return about `limit` entries; fewer mean the end. See `Index.scan`."""
         found: list[tuple[bytes, int]] = []

@@ -102,8 +102,14 @@ class Staged(Snapshot):
         return []
 
     def index_scan(
-        self, index: Index, low: bytes, high: bytes, *, after: tuple[bytes, int] | None,
-        limit: int, **bounds: Any,
+        self,
+        index: Index,
+        low: bytes,
+        high: bytes,
+        *,
+        after: tuple[bytes, int] | None,
+        limit: int,
+        **bounds: Any,
     ) -> list[tuple[bytes, int]]:
         """Return about `limit` entries; fewer mean the end. See `Index.scan`."""
         self._transaction.check()
@@ -111,9 +117,7 @@ class Staged(Snapshot):
         if not staged:
             return super().index_scan(index, low, high, after=after, limit=limit, **bounds)
         reverse = bool(bounds.get("reverse", False))
-        own = index.scan(
-            low, high, after=after, limit=limit, tree=self._entries(index), **bounds
-        )
+        own = index.scan(low, high, after=after, limit=limit, tree=self._entries(index), **bounds)
         # Beyond its last entry either side may have more, which come before the other's there.
         edges = [own[-1]] if len(own) == limit else []
         found: list[tuple[bytes, int]] = []
@@ -182,9 +186,7 @@ class Staged(Snapshot):
             if new is not None:
                 _enter(tree, index, new)
 
-    def _take(
-        self, new: Record, old: Record | None, doc: Document
-    ) -> list[tuple[str, bytes]]:
+    def _take(self, new: Record, old: Record | None, doc: Document) -> list[tuple[str, bytes]]:
         """Return the keys of unique indexes that a version takes, if they are free."""
         c, taken = self.collection, []
         for index in c.secondary:

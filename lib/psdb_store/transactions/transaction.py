@@ -118,14 +118,18 @@ class Transaction:
         record = self._version(self._next_rid, raw, doc)
         state.put(record, c.key_of(doc, record.rid), doc)
         self._next_rid += 1
-        self.steps.append(Step(
-            c, record, None, "upsert" if upsert else "", at=self._moment()
-        ))
+        self.steps.append(Step(c, record, None, "upsert" if upsert else "", at=self._moment()))
         return record
 
     def update(
-        self, c: Collection, record: Record, raw: bytes, doc: Document | None = None,
-        old_doc: Document | None = None, *, kind: str = "replacement",
+        self,
+        c: Collection,
+        record: Record,
+        raw: bytes,
+        doc: Document | None = None,
+        old_doc: Document | None = None,
+        *,
+        kind: str = "replacement",
         along: Along | None = None,
     ) -> Record:
         """Stage another version of a document; see `WriteUnit.update`."""

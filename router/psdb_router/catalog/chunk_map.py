@@ -32,11 +32,13 @@ class ChunkMap:
     """
 
     def __init__(
-        self, row: Document, chunks: Iterable[Document],
+        self,
+        row: Document,
+        chunks: Iterable[Document],
         known: tuple[list[bytes], dict[str, tuple[int, Timestamp]]] | None = None,
     ) -> None:
-        lows, self.chunks, held = (known[0], list(chunks), known[1]) if known else _sorted(
-            row, chunks
+        lows, self.chunks, held = (
+            (known[0], list(chunks), known[1]) if known else _sorted(row, chunks)
         )
         self.row = row
         self.ns: str = row["_id"]
@@ -109,8 +111,8 @@ class ChunkMap:
 
     def _piece(self, at: int) -> Piece:
         chunk = self.chunks[at]
-        high = self.lows[at + 1] if at + 1 < len(self.lows) else (
-            self.pattern.bound_key(chunk["max"])
+        high = (
+            self.lows[at + 1] if at + 1 < len(self.lows) else (self.pattern.bound_key(chunk["max"]))
         )
         return self.lows[at], high, chunk["min"], chunk["max"]
 

@@ -65,7 +65,8 @@ async def _balancing(config: Shard, row: Document) -> Document:
     settings = await _rows(config, "config", {"find": "settings", "filter": {"_id": "chunksize"}})
     usual = settings[0].get("value") if settings else _CHUNK_MEGABYTES
     return {
-        "balancingEnabled": all(reasons.values()), "balancingEnabledReason": reasons,
+        "balancingEnabled": all(reasons.values()),
+        "balancingEnabledReason": reasons,
         "autoMergingEnabled": row.get("enableAutoMerge", True),
         "chunkSize": row.get("maxChunkSizeBytes", 0) / 2**20 or usual,
     }

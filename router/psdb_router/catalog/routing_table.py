@@ -25,11 +25,12 @@ _STALE_MAX: Final = 1000
 """Maps of chunks are large; without an old one the whole new one is asked for."""
 _AWAY_MS: Final = 1000
 _LOST_MS: Final = 5000
-_AWAY_CODES: Final = frozenset({
-    int(Code.FAILED_TO_SATISFY_READ_PREFERENCE), int(Code.MAX_TIME_MS_EXPIRED),
-})
+_AWAY_CODES: Final = frozenset(
+    {int(Code.FAILED_TO_SATISFY_READ_PREFERENCE), int(Code.MAX_TIME_MS_EXPIRED)}
+)
 _ANY_MEMBER: Final[Document] = {
-    "$readPreference": {"mode": "primaryPreferred"}, "maxTimeMS": _AWAY_MS,
+    "$readPreference": {"mode": "primaryPreferred"},
+    "maxTimeMS": _AWAY_MS,
 }
 
 
@@ -49,7 +50,12 @@ class Target:
     __slots__ = ("channel", "exists", "is_foreign", "moved", "routed", "shard")
 
     def __init__(
-        self, shard: str, channel: Shard, routed: Routed | None, *, exists: bool = True,
+        self,
+        shard: str,
+        channel: Shard,
+        routed: Routed | None,
+        *,
+        exists: bool = True,
         moved: ChunkMap | None = None,
     ) -> None:
         self.is_foreign = False
@@ -82,7 +88,9 @@ class RoutingTable:
     """
 
     def __init__(
-        self, config: Shard, connect: Callable[[str], Shard],
+        self,
+        config: Shard,
+        connect: Callable[[str], Shard],
         foreign: Callable[[Document, Document, Shard], Shard],
     ) -> None:
         self._foreign = foreign
@@ -110,7 +118,8 @@ class RoutingTable:
     async def refresh_shards(self) -> None:
         """Read the shards from the config server."""
         self._shards = {
-            row["_id"]: (row["host"], self._ways.to(row["host"])) for row in await self.shard_rows()
+            row["_id"]: (row["host"], self._ways.to(row["host"]))
+            for row in await self.shard_rows()
             if "engine" not in row
         }
 
@@ -130,7 +139,8 @@ class RoutingTable:
         self.away, self.returned = foreign.get("away", {}), foreign.get("returned", {})
         self.engines = {
             row["_id"]: (row["engine"], self._ways.to(foreign["hosts"][row["_id"]]))
-            for row in rows if "engine" in row
+            for row in rows
+            if "engine" in row
         }
         return rows
 
@@ -329,7 +339,8 @@ class RoutingTable:
     def learn(self, error: Document | MongoError, ns: str) -> bool:
         """Take note of what a shard's error says is not so (any more); False for any other."""
         code, extra = (
-            (error.code, error.extra) if isinstance(error, MongoError)
+            (error.code, error.extra)
+            if isinstance(error, MongoError)
             else (error.get("code"), error)
         )
         if "joinedView" in extra:

@@ -54,10 +54,12 @@ def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | No
         if type(value) is str and collation not in (None, _SIMPLE):
             return None
         values[name] = value
-    return b"".join([
-        order.key(Int64(hash64(value)) if name == pattern.hashed else value)
-        for name, value in values.items()
-    ])
+    return b"".join(
+        [
+            order.key(Int64(hash64(value)) if name == pattern.hashed else value)
+            for name, value in values.items()
+        ]
+    )
 
 
 def key_ranges(
@@ -72,9 +74,7 @@ def key_ranges(
     if not spec:
         return EVERYTHING
     compiled = compile_filter(spec, context)
-    fields = [
-        IndexField(name, points_only=name == pattern.hashed) for name in pattern.names
-    ]
+    fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]
     bounds = index_bounds(Predicates(compiled.tree, env), fields)
     found = list(bounds.fields)
     if context.collation is not None:
@@ -103,9 +103,7 @@ def _product(pattern: KeyPattern, fields: list[FieldBounds]) -> list[Range]:
             continue
         if bounds.is_full or len(prefixes) * len(intervals) > _COMBINATIONS_MAX:
             break
-        return [
-            _cut_range(prefix, interval) for prefix in prefixes for interval in intervals
-        ]
+        return [_cut_range(prefix, interval) for prefix in prefixes for interval in intervals]
     return [(prefix, after_prefix(prefix)) for prefix in prefixes]
 
 

@@ -32,16 +32,23 @@ def pipeline_for(request: Request, error: MongoError) -> Request:
         )
     pipeline, extra = makers[name](body)
     command: Document = {
-        "aggregate": view["ns"].partition(".")[2], "pipeline": [*view["pipeline"], *pipeline],
-        **extra, **Passthrough.of(request).reading(), "$db": request.db,
+        "aggregate": view["ns"].partition(".")[2],
+        "pipeline": [*view["pipeline"], *pipeline],
+        **extra,
+        **Passthrough.of(request).reading(),
+        "$db": request.db,
     }
     if "collation" in view:
         command["collation"] = view["collation"]
     number, raw = request.message.request_id, bson_codec.encode(command)
     message = Message(build_op_msg(number, 0, raw), number, 0, OP_MSG, 0, raw, decoded=command)
     return replace(
-        request, command=request.node.table["aggregate"], target=command["aggregate"],
-        args=command, body=command, message=message,
+        request,
+        command=request.node.table["aggregate"],
+        target=command["aggregate"],
+        args=command,
+        body=command,
+        message=message,
     )
 
 
@@ -85,7 +92,10 @@ def _find(body: Document) -> tuple[list[Any], Document]:
     body = with_whole(body, "skip", "limit", "batchSize")
     pipeline: list[Any] = []
     for field, stage in (
-        ("filter", "$match"), ("sort", "$sort"), ("skip", "$skip"), ("limit", "$limit"),
+        ("filter", "$match"),
+        ("sort", "$sort"),
+        ("skip", "$skip"),
+        ("limit", "$limit"),
         ("projection", "$project"),
     ):
         if body.get(field):
@@ -111,13 +121,14 @@ def _distinct(body: Document) -> tuple[list[Any], Document]:
     path = str(body["key"])
     parts = path.split(".")
     unwound = [
-        {"$unwind": {
-            "path": "$" + ".".join(parts[:count]), "preserveNullAndEmptyArrays": True,
-        }}
+        {"$unwind": {"path": "$" + ".".join(parts[:count]), "preserveNullAndEmptyArrays": True}}
         for count in range(1, len(parts) + 1)
     ]
     return [
-        {"$match": body.get("query", {})}, *unwound, {"$match": {path: {"$exists": True}}},
-        {"$group": {"_id": "$" + path}}, {"$sort": {"_id": 1}},
+        {"$match": body.get("query", {})},
+        *unwound,
+        {"$match": {path: {"$exists": True}}},
+        {"$group": {"_id": "$" + path}},
+        {"$sort": {"_id": 1}},
         {"$group": {"_id": None, "values": {"$push": "$_id"}}},
     ], {"cursor": {}}

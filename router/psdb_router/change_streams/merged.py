@@ -104,7 +104,8 @@ class MergedEvents:
     def _behind(self, token: str) -> list[ShardStream]:
         """Return the shards that may still have an event before a token."""
         return [
-            stream for stream in self._streams
+            stream
+            for stream in self._streams
             if not stream.events and not stream.at_end and stream.passed <= token
         ]
 
@@ -139,7 +140,8 @@ class MergedEvents:
         if looks_up:
             events = [
                 with_document(event, await self._look_up(event))
-                if event["operationType"] == "update" else event
+                if event["operationType"] == "update"
+                else event
                 for event in events
             ]
         shown = await pipeline.run(events, Run(self._ports, self._env))

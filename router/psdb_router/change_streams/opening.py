@@ -107,24 +107,27 @@ def _start(router: Router, pipeline: EventPipeline) -> Document:
     if time is None:
         time = number_of(router.clock.now) + 1
     moment = Timestamp(time >> 32, time & 0xFFFFFFFF)
-    return {
-        "token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment},
-    }
+    return {"token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment}}
 
 
 async def _open_on_all(
-    ports: RouterPorts, source: MergedEvents, body: Document, start: Document,
+    ports: RouterPorts,
+    source: MergedEvents,
+    body: Document,
+    start: Document,
     shards: list[tuple[str, Shard]],
 ) -> None:
     """Open a cursor on each shard, and see that they are all there are."""
     passthrough, db = ports.passthrough, body["$db"]
-    spec = {name: value for name, value in body["pipeline"][0][NAME].items()
-            if name not in _STARTS}
+    spec = {name: value for name, value in body["pipeline"][0][NAME].items() if name not in _STARTS}
     if spec.get("fullDocument") == "updateLookup":  # by the router: the document may have moved
         del spec["fullDocument"]
     command: Document = {
-        "aggregate": body["aggregate"], "pipeline": [{NAME: {**spec, **start}}], "cursor": {},
-        "fromRouter": True, **passthrough.reading(),
+        "aggregate": body["aggregate"],
+        "pipeline": [{NAME: {**spec, **start}}],
+        "cursor": {},
+        "fromRouter": True,
+        **passthrough.reading(),
         # All that is written from now on has a later time, on quiet shards too.
         "$clusterTime": {"clusterTime": ports.router.clock.now},
     }
@@ -139,9 +142,7 @@ async def _open_on_all(
         try:
             if isinstance(reply, BaseException):
                 raise reply
-            streams.append(
-                ShardStream(passthrough, channel, db, collection, reply, source.news)
-            )
+            streams.append(ShardStream(passthrough, channel, db, collection, reply, source.news))
         except (MongoError, asyncio.CancelledError) as error:
             failure = without_frames(error)
     source.open([name for name, _ in shards], streams)
@@ -170,9 +171,11 @@ async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes
     if cursor.exhausted:
         cursor_id = 0
         await router.cursors.end(cursor)
-    return RawReply(cursor_elements(
-        cursor_id, cursor.ns, batch, name, resume_token=token, invalidated=not cursor_id
-    ))
+    return RawReply(
+        cursor_elements(
+            cursor_id, cursor.ns, batch, name, resume_token=token, invalidated=not cursor_id
+        )
+    )
 
 
 async def get_more(request: Request) -> RawReply:

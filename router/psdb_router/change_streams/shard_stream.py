@@ -35,7 +35,12 @@ class ShardStream:
     """
 
     def __init__(
-        self, passthrough: Passthrough, channel: Shard, db: str, collection: str, body: bytes,
+        self,
+        passthrough: Passthrough,
+        channel: Shard,
+        db: str,
+        collection: str,
+        body: bytes,
         on_news: Callable[[], None],
     ) -> None:
         """Begin with the reply to the aggregate."""
@@ -68,8 +73,10 @@ class ShardStream:
 
     async def _fetch(self) -> None:
         command: Document = {
-            "getMore": Int64(self._cursor_id), "collection": self._collection,
-            **self._passthrough.going_on(), "maxTimeMS": _AWAIT_MS,
+            "getMore": Int64(self._cursor_id),
+            "collection": self._collection,
+            **self._passthrough.going_on(),
+            "maxTimeMS": _AWAIT_MS,
         }
         try:
             self._take(await self._passthrough.send(self._channel, self._db, command))

@@ -22,16 +22,21 @@ async def pass_on(request: Request) -> Reply:
 
 
 COMMANDS = (
+    Command("_psdbBackupBegin", pass_on, (_OF,), admin_only=True, help="Internal: begin a backup."),
     Command(
-        "_psdbBackupBegin", pass_on, (_OF,), admin_only=True, help="Internal: begin a backup.",
-    ),
-    Command(
-        "_psdbBackupEnd", pass_on, (_OF,), target="int", admin_only=True,
+        "_psdbBackupEnd",
+        pass_on,
+        (_OF,),
+        target="int",
+        admin_only=True,
         help="Internal: end a backup.",
     ),
     Command(
-        "_psdbBackupRead", pass_on,
+        "_psdbBackupRead",
+        pass_on,
         (_OF, Field("file", "count", required=True), Field("offset", "count", required=True)),
-        target="int", admin_only=True, help="Internal: a piece of a backup.",
+        target="int",
+        admin_only=True,
+        help="Internal: a piece of a backup.",
     ),
 )

@@ -25,8 +25,12 @@ from psdb_wire.frames import BODY_AT
 
 
 async def each(
-    request: Request, found: ChunkMap, command: Document | None = None,
-    shards: list[str] | None = None, *, done: list[str] | None = None,
+    request: Request,
+    found: ChunkMap,
+    command: Document | None = None,
+    shards: list[str] | None = None,
+    *,
+    done: list[str] | None = None,
     versioned: bool = True,
 ) -> dict[str, Document]:
     """Run a command on every shard of a collection; return the replies by shard.
@@ -45,22 +49,27 @@ async def each(
     own = passthrough.own_fields() if command is None else command
     generic = passthrough.writing() if request.command.write_concern else passthrough.reading()
     channels = [await router.routing.shard(name) for name in names]
-    replies = await asyncio.gather(*(
-        passthrough.run(
-            channel, request.db, own | generic, found.routed(name) if versioned else None
-        )
-        for name, channel in zip(names, channels, strict=True)
-    ), return_exceptions=True)  # all have ended before an error is told
+    replies = await asyncio.gather(
+        *(
+            passthrough.run(
+                channel, request.db, own | generic, found.routed(name) if versioned else None
+            )
+            for name, channel in zip(names, channels, strict=True)
+        ),
+        return_exceptions=True,
+    )  # all have ended before an error is told
     if done is not None:
         done += [
-            name for name, reply in zip(names, replies, strict=True)
+            name
+            for name, reply in zip(names, replies, strict=True)
             if not isinstance(reply, BaseException)
         ]
     for reply in replies:
         if isinstance(reply, BaseException):
             raise reply
     return {
-        name: without_times(reply) for name, reply in zip(names, replies, strict=True)
+        name: without_times(reply)
+        for name, reply in zip(names, replies, strict=True)
         if not isinstance(reply, BaseException)
     }
 
@@ -72,7 +81,9 @@ async def _with_primary(request: Request, found: ChunkMap) -> list[str]:
 
 
 async def on_all(
-    request: Request, found: ChunkMap, command: Document | None = None,
+    request: Request,
+    found: ChunkMap,
+    command: Document | None = None,
     done: list[str] | None = None,
 ) -> Document:
     """Run a command everywhere; answer with the first shard's reply and all under `raw`."""
@@ -92,9 +103,7 @@ async def refuse(request: Request, found: ChunkMap) -> Any:
 
 async def on_one(request: Request, found: ChunkMap) -> Any:
     """Ask one shard, as all have the same."""
-    return await router_of(request).forward_to(
-        request, found.owners[0], found, opens_cursor=True
-    )
+    return await router_of(request).forward_to(request, found.owners[0], found, opens_cursor=True)
 
 
 async def create_indexes(request: Request, found: ChunkMap) -> Any:
@@ -132,7 +141,8 @@ async def _rollback(request: Request, found: ChunkMap, shards: list[str]) -> Non
     router, passthrough = router_of(request), Passthrough.of(request)
     names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])  # some shard took them
     command: Document = {
-        "_shardsvrTakeBackIndexes": found.ns.partition(".")[2], "indexes": list(names),
+        "_shardsvrTakeBackIndexes": found.ns.partition(".")[2],
+        "indexes": list(names),
     }
     for shard in shards:
         # One that is not to be reached keeps them: the error is told anyway.
@@ -164,7 +174,9 @@ async def drop_indexes(request: Request, found: ChunkMap) -> Any:
 
 def _serves(pattern: KeyPattern, spec: Document) -> bool:
     return (
-        pattern.is_prefix_of(spec["key"]) and not spec.get("sparse") and not spec.get("hidden")
+        pattern.is_prefix_of(spec["key"])
+        and not spec.get("sparse")
+        and not spec.get("hidden")
         and "partialFilterExpression" not in spec
     )
 
@@ -194,9 +206,7 @@ async def drop(request: Request) -> Any:
     if isinstance(found, ChunkMap):
         return NotImplemented
     ns = f"{db}.{name}"
-    reply = await router.routing.config.command(
-        "admin", {"_configsvrDropCollection": 1, "ns": ns}
-    )
+    reply = await router.routing.config.command("admin", {"_configsvrDropCollection": 1, "ns": ns})
     if not reply["dropped"]:
         return NotImplemented
     router.routing.forget_dropped(ns)
@@ -209,9 +219,7 @@ async def drop_database(request: Request) -> Any:
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
     try:
-        await router.routing.config.command(
-            "admin", {"_configsvrDropDatabase": 1, "database": db}
-        )
+        await router.routing.config.command("admin", {"_configsvrDropDatabase": 1, "database": db})
     finally:
         router.routing.forget_dropped(db)
     return {}
@@ -227,19 +235,22 @@ async def rename_collection(request: Request) -> Any:
     source_db, source_name = split_namespace(source)
     target_db, target_name = split_namespace(target)
     if source_db == "admin":
-        raise MongoError(
-            Code.ILLEGAL_OPERATION, "Can't rename a collection in the admin database"
-        )
+        raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection in the admin database")
     found = await router.routing.find(source_db, source_name)
     if not at_home(found) or not at_home(await router.routing.find(target_db, target_name)):
         fields = Passthrough.of(request).own_fields(request.command.name)
         await router.rename_everywhere(source, fields)
         return {}
     if target_db != source_db and found.exists:
-        await router.routing.config.command("admin", {
-            "_configsvrGetDatabase": 1, "database": target_db, "create": True,
-            "primaryShard": found.shard,
-        })
+        await router.routing.config.command(
+            "admin",
+            {
+                "_configsvrGetDatabase": 1,
+                "database": target_db,
+                "create": True,
+                "primaryShard": found.shard,
+            },
+        )
     there = await router.routing.primary_target(target_db, create=False)
     if there.channel is not found.channel:
         raise MongoError(
@@ -255,7 +266,8 @@ async def validate_sharded(request: Request, found: ChunkMap) -> Any:
     """Validate every shard's part."""
     parts = await each(request, found)
     return {
-        "ns": found.ns, "valid": all(part.get("valid") for part in parts.values()),
+        "ns": found.ns,
+        "valid": all(part.get("valid") for part in parts.values()),
         "nrecords": sum(int(part.get("nrecords", 0)) for part in parts.values()),
         "errors": [error for part in parts.values() for error in part.get("errors", ())],
         "warnings": [text for part in parts.values() for text in part.get("warnings", ())],
@@ -272,14 +284,14 @@ async def coll_stats(request: Request) -> Any:
     found = await router_of(request).routing.find(request.db, name if type(name) is str else "")
     if isinstance(found, ChunkMap):
         return NotImplemented
-    return await _retold(request, found, lambda document: {
-        "sharded": False, "primary": found.shard, **without_times(document),
-    })
+    return await _retold(
+        request,
+        found,
+        lambda document: {"sharded": False, "primary": found.shard, **without_times(document)},
+    )
 
 
-async def _retold(
-    request: Request, found: Target, tell: Callable[[Document], Document]
-) -> Any:
+async def _retold(request: Request, found: Target, tell: Callable[[Document], Document]) -> Any:
     """Ask the one shard and tell its answer in the router's words; an error is told as it is."""
     reply = await router_of(request).forward(request, found.channel, found.routed)
     assert reply is not None, "the command wants a reply"
@@ -290,7 +302,12 @@ async def _retold(
 
 
 _SUMMED: Final = (
-    "size", "count", "numOrphanDocs", "storageSize", "freeStorageSize", "totalIndexSize",
+    "size",
+    "count",
+    "numOrphanDocs",
+    "storageSize",
+    "freeStorageSize",
+    "totalIndexSize",
     "totalSize",
 )
 
@@ -305,9 +322,14 @@ async def coll_stats_sharded(request: Request, found: ChunkMap) -> Any:
         for name, size in part.get("indexSizes", {}).items():
             indexes[name] = indexes.get(name, 0) + int(size)
     result: Document = {
-        "sharded": True, "capped": False, "ns": found.ns, **sums,
-        "nindexes": first.get("nindexes", 0), "indexSizes": indexes,
-        "scaleFactor": first.get("scaleFactor", 1), "nchunks": len(found.chunks),
+        "sharded": True,
+        "capped": False,
+        "ns": found.ns,
+        **sums,
+        "nindexes": first.get("nindexes", 0),
+        "indexSizes": indexes,
+        "scaleFactor": first.get("scaleFactor", 1),
+        "nchunks": len(found.chunks),
         "shards": parts,
     }
     if sums.get("count"):
@@ -332,12 +354,10 @@ async def db_stats(request: Request) -> Any:
             home = await router.routing.primary_target(db, create=False)
             targets = {home.shard: home.channel}
     command = passthrough.own_fields() | passthrough.reading()
-    replies = await asyncio.gather(*(
-        passthrough.run(channel, db, command) for channel in targets.values()
-    ))
-    parts = {
-        name: without_times(reply) for name, reply in zip(targets, replies, strict=True)
-    }
+    replies = await asyncio.gather(
+        *(passthrough.run(channel, db, command) for channel in targets.values())
+    )
+    parts = {name: without_times(reply) for name, reply in zip(targets, replies, strict=True)}
     result: Document = {"raw": parts, "db": db}
     for part in parts.values():
         for name, value in part.items():
@@ -399,8 +419,7 @@ async def explain(request: Request) -> Any:
     if found.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
         return await router.forward(request, found.channel, found.routed)
     return await _retold(
-        request, found,
-        lambda document: as_router(document, found.shard, router.host),
+        request, found, lambda document: as_router(document, found.shard, router.host)
     )
 
 

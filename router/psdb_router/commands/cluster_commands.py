@@ -64,15 +64,14 @@ async def list_databases(request: Request) -> Reply:
     if request.args.get("nameOnly"):
         rows = {name: {"name": name} for name in rows}
     found = [
-        row for name, row in sorted(rows.items())
+        row
+        for name, row in sorted(rows.items())
         if chosen.matches(row, env) and may_see(request, name)
     ]
     if request.args.get("nameOnly"):
         return {"databases": found}
     total = sum(row["sizeOnDisk"] for row in found)
-    return {
-        "databases": found, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20),
-    }
+    return {"databases": found, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20)}
 
 
 async def list_shards(request: Request) -> Reply:
@@ -88,7 +87,8 @@ async def is_dbgrid(request: Request) -> Reply:
 async def replica_set_status(_request: Request) -> Reply:
     """Refuse `replSetGetStatus` in the words by which clients tell a router."""
     raise MongoError(
-        Code.COMMAND_FAILED, "replSetGetStatus is not supported through mongos",
+        Code.COMMAND_FAILED,
+        "replSetGetStatus is not supported through mongos",
         extra={"info": "mongos"},
     )
 
@@ -120,7 +120,9 @@ async def current_op(request: Request) -> Reply:
     """List the operations of the router and of every shard."""
     router = router_of(request)
     rows = own_rows(
-        router, request.connection, await _operations(router, stage_options(request.body)),
+        router,
+        request.connection,
+        await _operations(router, stage_options(request.body)),
         everybodys=not request.body.get("$ownOps"),
     )
     reply: Document = {"inprog": filtered(request, rows)}
@@ -135,7 +137,9 @@ async def _operations(router: Router, options: Document) -> list[Document]:
         return rows
     passed = {name: value for name, value in options.items() if name != "targetAllNodes"}
     command: Document = {
-        "aggregate": 1, "pipeline": [{"$currentOp": passed}], "cursor": {"batchSize": 100_000},
+        "aggregate": 1,
+        "pipeline": [{"$currentOp": passed}],
+        "cursor": {"batchSize": 100_000},
     }
     for name, reply in await router.on_all_shards("admin", command):
         for row in reply["cursor"]["firstBatch"]:
@@ -172,8 +176,10 @@ async def kill_op(request: Request) -> Reply:
             if shard == name and number.isdigit():
                 await channel.command("admin", {"killOp": 1, "op": int(number)})
                 return {"shard": name, "shardid": int(number)}
-        raise MongoError(Code.BAD_VALUE, f"The op argument to killOp must be of the format "
-                         f'shardid:opid but found "{op}"')
+        raise MongoError(
+            Code.BAD_VALUE,
+            f'The op argument to killOp must be of the format shardid:opid but found "{op}"',
+        )
     request.node.operations.kill(check_opid(op))
     return {"info": "attempting to kill op"}
 
@@ -191,7 +197,9 @@ async def aggregate_on_shards(request: Request) -> Reply:
             6789102, "The $shardedDataDistribution stage must be run on the admin database"
         )
     compile_pipeline(
-        pipeline[:1], CompileContext(), database=db,
+        pipeline[:1],
+        CompileContext(),
+        database=db,
         collection=target if type(target) is str else None,
     )
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
@@ -228,27 +236,30 @@ async def aggregate_on_shards(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "currentOp", current_op, admin_only=True, strict=False, help="List running operations.",
+        "currentOp", current_op, admin_only=True, strict=False, help="List running operations."
     ),
     Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
     Command("isdbgrid", is_dbgrid, help="Tell that this is a router."),
-    Command(
-        "killOp", kill_op, strict=False, admin_only=True,
-        help="Ask an operation to stop.",
-    ),
+    Command("killOp", kill_op, strict=False, admin_only=True, help="Ask an operation to stop."),
     Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
     Command(
-        "listDatabases", list_databases,
+        "listDatabases",
+        list_databases,
         (
             Field("filter", "object"),
             Field("nameOnly", "safe bool"),
             Field("authorizedDatabases", "bool"),
         ),
-        admin_only=True, api_v1=True, help="List the databases of all shards.",
+        admin_only=True,
+        api_v1=True,
+        help="List the databases of all shards.",
     ),
     Command("listShards", list_shards, admin_only=True, help="List the shards."),
     Command(
-        "replSetGetStatus", replica_set_status, admin_only=True, strict=False,
+        "replSetGetStatus",
+        replica_set_status,
+        admin_only=True,
+        strict=False,
         help="Of members only.",
     ),
 )

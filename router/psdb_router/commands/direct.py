@@ -37,7 +37,11 @@ if TYPE_CHECKING:
     from psdb_wire.frames import Message
 
 _PLAIN: Final = {
-    "count": "find", "delete": "remove", "distinct": "find", "find": "find", "insert": "insert",
+    "count": "find",
+    "delete": "remove",
+    "distinct": "find",
+    "find": "find",
+    "insert": "insert",
 }
 """Commands that need one privilege on one collection, if no field asks for more."""
 _LONG_WAY: Final = frozenset({"autocommit", "maxTimeMS", "startTransaction"})
@@ -47,10 +51,10 @@ _LONG_WAY: Final = frozenset({"autocommit", "maxTimeMS", "startTransaction"})
 def direct_routes(table: CommandTable, ways: dict[str, HandlerChain]) -> dict[str, Route]:
     """Return the routes that may be short: at most who sends their commands is asked here."""
     return {
-        name: row for name, row in table.items()  # type: ignore[misc]
-        if getattr(row, "straight", False) and (
-            not ways[name].questions or (ways[name].questions == (authorize,) and name in _PLAIN)
-        )
+        name: row  # type: ignore[misc]
+        for name, row in table.items()
+        if getattr(row, "straight", False)
+        and (not ways[name].questions or (ways[name].questions == (authorize,) and name in _PLAIN))
     }
 
 
@@ -59,7 +63,8 @@ def may(router: Router, connection: Connection, body: Document) -> bool:
     name, db = next(iter(body)), str(body.get("$db"))
     account: Account | None = connection.account
     return (
-        account is not None and router.accounts.is_current(account)
+        account is not None
+        and router.accounts.is_current(account)
         and "bypassDocumentValidation" not in body
         and allows(account.granted.privileges, (db, body[name]), _PLAIN[name])
     )
@@ -83,7 +88,11 @@ def shard_here(
 
 
 async def hand_over(
-    router: Router, route: Route, target: Target, connection: Connection, message: Message,
+    router: Router,
+    route: Route,
+    target: Target,
+    connection: Connection,
+    message: Message,
     body: Document,
 ) -> bytes | None:
     """Have the shard answer; None when the command has to take the long way after all.

@@ -29,9 +29,7 @@ if TYPE_CHECKING:
     from psdb_router.server import Router
 
 GRACE_SECONDS: Final = 0.5
-RETURNED_CODES: Final = STALE_CODES | {
-    int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)
-}
+RETURNED_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
 """Errors of a shard that are for the router, not for the client."""
 _FLAGS_AT: Final = 16
 

@@ -44,7 +44,8 @@ async def analyze(request: Request) -> Reply:
         await request.op.checkpoint(1)
     more = ("ShardKeyUpdates", "SingleWritesWithoutShardKey", "MultiWritesWithoutShardKey")
     return {
-        **reply, "readDistribution": reads.shown("Reads", READS, ()),
+        **reply,
+        "readDistribution": reads.shown("Reads", READS, ()),
         "writeDistribution": writes.shown("Writes", WRITES, more),
     }
 
@@ -70,7 +71,8 @@ class Distribution:
         context, env = context_of(self._router, {**command, **statement})
         ranges = targeting.key_ranges(self._pattern, spec, context, env)
         hit = {
-            at for low, high in ranges
+            at
+            for low, high in ranges
             for at in range(bisect_right(self._cuts, low), bisect_left(self._cuts, high) + 1)
         }
         for at in sorted(hit):
@@ -83,7 +85,8 @@ class Distribution:
         written = _written(statement.get("u", statement.get("update")))
         self._counts["ShardKeyUpdates"] += any(
             f"{name}.".startswith(f"{path}.") or path.startswith(f"{name}.")
-            for path in written for name in self._pattern.names
+            for path in written
+            for name in self._pattern.names
         )
 
     def shown(self, what: str, commands: tuple[str, ...], more: tuple[str, ...]) -> Document:
@@ -107,19 +110,30 @@ def _written(update: Any) -> list[str]:
     """Return the paths that an update's operators or stages name."""
     steps = update if type(update) is list else [update]
     return [
-        path for step in steps if type(step) is dict
-        for name, paths in step.items() if name.startswith("$") and type(paths) is dict
+        path
+        for step in steps
+        if type(step) is dict
+        for name, paths in step.items()
+        if name.startswith("$") and type(paths) is dict
         for path in paths
     ]
 
 
 COMMANDS = (
     Command(
-        "analyzeShardKey", analyze, target="string", admin_only=True, strict=False,
+        "analyzeShardKey",
+        analyze,
+        target="string",
+        admin_only=True,
+        strict=False,
         help="Tell how good a shard key would be.",
     ),
     Command(
-        "configureQueryAnalyzer", configure, target="string", admin_only=True, strict=False,
+        "configureQueryAnalyzer",
+        configure,
+        target="string",
+        admin_only=True,
+        strict=False,
         help="Sample a collection's queries.",
     ),
 )

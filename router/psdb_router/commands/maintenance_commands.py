@@ -38,7 +38,8 @@ async def _everybody(request: Request) -> list[tuple[str, Shard]]:
 async def _lock(request: Request) -> Reply:
     """Lock the config server and every shard, or none."""
     command: Document = {
-        "fsync": 1, "lock": True,
+        "fsync": 1,
+        "lock": True,
         "fsyncLockAcquisitionTimeoutMillis": lock_timeout_ms(request),
     }
     locked: list[Shard] = []
@@ -78,9 +79,7 @@ async def compact(_request: Request) -> Reply:
 async def lock_info(request: Request) -> Reply:
     """Tell what every shard says of its locks."""
     replies = await router_of(request).on_all_shards("admin", {"lockInfo": 1})
-    return {
-        "raw": {shard: {"lockInfo": reply["lockInfo"], "ok": 1.0} for shard, reply in replies}
-    }
+    return {"raw": {shard: {"lockInfo": reply["lockInfo"], "ok": 1.0} for shard, reply in replies}}
 
 
 async def profile(request: Request) -> Reply:
@@ -95,9 +94,7 @@ async def profile(request: Request) -> Reply:
         raise MongoError(
             Code.NOT_IMPLEMENTED, "profile with a filter is not supported by PSDB's router yet"
         )
-    reply: Document = {
-        "was": 0, "slowms": router.slow_ms, "sampleRate": router.sample_rate,
-    }
+    reply: Document = {"was": 0, "slowms": router.slow_ms, "sampleRate": router.sample_rate}
     rate = sample_rate(args.get("sampleRate"))
     if "slowms" in args:
         router.slow_ms = args["slowms"]
@@ -111,30 +108,41 @@ async def append_oplog_note(request: Request) -> Reply:
     router, body = router_of(request), request.body
     names = ("data", "maxClusterTime", "writeConcern")
     given: Document = {key: body[key] for key in names if key in body}
-    replies = await router.on_all_shards("admin", {
-        "appendOplogNote": 1, **given, "$clusterTime": {"clusterTime": router.clock.now},
-    })
+    replies = await router.on_all_shards(
+        "admin", {"appendOplogNote": 1, **given, "$clusterTime": {"clusterTime": router.clock.now}}
+    )
     failed = {key: one[key] for _, one in replies for key in ("writeConcernError",) if key in one}
     return {"raw": {shard: {"ok": 1.0} for shard, _ in replies}, **failed}
 
 
 COMMANDS = (
     Command(
-        "appendOplogNote", append_oplog_note, strict=False, admin_only=True, write_concern=True,
+        "appendOplogNote",
+        append_oplog_note,
+        strict=False,
+        admin_only=True,
+        write_concern=True,
         help="Add a no-op entry to the oplog of every shard.",
     ),
     Command("compact", compact, strict=False, help="Of members only."),
     Command(
-        "fsync", fsync, FSYNC_FIELDS, admin_only=True,
+        "fsync",
+        fsync,
+        FSYNC_FIELDS,
+        admin_only=True,
         help="Have every shard write everything to its data files; with lock, keep writes out.",
     ),
     Command(
-        "fsyncUnlock", fsync_unlock, strict=False, admin_only=True,
+        "fsyncUnlock",
+        fsync_unlock,
+        strict=False,
+        admin_only=True,
         help="Let writes in again after fsync.",
     ),
     Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
     Command(
-        "profile", profile,
+        "profile",
+        profile,
         (Field("slowms", "int"), Field("sampleRate", "number"), Field("filter", "any")),
         help="Change what the router logs as slow.",
     ),

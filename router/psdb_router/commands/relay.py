@@ -27,7 +27,8 @@ _WRITES: Final = ("insert", "update")
 def may_relay(known: RequestTemplate) -> bool:
     """Tell whether such requests leave nothing at the router: no cursor, no transaction."""
     return (
-        known.account is None and known.generic.autocommit is None
+        known.account is None
+        and known.generic.autocommit is None
         and known.db not in ("admin", "config")
         and (known.name in _WRITES or known.body.get("singleBatch") is True)
     )

@@ -61,7 +61,8 @@ async def tell_newcomer(router: Router, channel: Shard) -> None:
     config = router.routing.config
     concerns = await config.command("admin", {"getDefaultRWConcern": 1})
     command: Document = {
-        f"default{kind}Concern": concerns[f"default{kind}Concern"] for kind in ("Read", "Write")
+        f"default{kind}Concern": concerns[f"default{kind}Concern"]
+        for kind in ("Read", "Write")
         if concerns[f"default{kind}ConcernSource"] == "global"
     }
     if command:
@@ -70,21 +71,24 @@ async def tell_newcomer(router: Router, channel: Shard) -> None:
     for row in found["clusterParameters"]:
         if row["clusterParameterTime"] != Timestamp(0, 0):  # somebody set it
             value = {
-                name: item for name, item in row.items()
+                name: item
+                for name, item in row.items()
                 if name not in ("_id", "clusterParameterTime")
             }
             await channel.command("admin", {"setClusterParameter": {row["_id"]: value}})
     found = await config.command("config", {"find": "clusterParameters", "filter": _SHAPES})
     for stored in found["cursor"]["firstBatch"]:
         for row in stored["settingsArray"]:
-            await channel.command("admin", {
-                "setQuerySettings": row["representativeQuery"], "settings": row["settings"],
-            })
+            await channel.command(
+                "admin",
+                {"setQuerySettings": row["representativeQuery"], "settings": row["settings"]},
+            )
     reply = await config.command("config", {"find": _WRITE_BLOCK, "filter": {"_id": ""}})
     for row in reply["cursor"]["firstBatch"]:
-        await channel.command("admin", {
-            "setUserWriteBlockMode": 1, "global": True, "reason": row["blockUserWritesReason"],
-        })
+        await channel.command(
+            "admin",
+            {"setUserWriteBlockMode": 1, "global": True, "reason": row["blockUserWritesReason"]},
+        )
 
 
 async def validate_db_metadata(request: Request) -> Reply:
@@ -121,47 +125,79 @@ async def _pass_on(request: Request) -> None:
 
 COMMANDS = (
     Command(
-        "getClusterParameter", ask_config, OMIT_IN_FTDC, strict=False, admin_only=True,
+        "getClusterParameter",
+        ask_config,
+        OMIT_IN_FTDC,
+        strict=False,
+        admin_only=True,
         help="Return settings of the whole cluster.",
     ),
     Command(
-        "getDefaultRWConcern", ask_config, IN_MEMORY, admin_only=True,
+        "getDefaultRWConcern",
+        ask_config,
+        IN_MEMORY,
+        admin_only=True,
         help="Return the concerns of commands that name none.",
     ),
+    Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
     Command(
-        "killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions.",
-    ),
-    Command(
-        "killAllSessionsByPattern", kill_all_sessions_by_pattern, strict=False,
+        "killAllSessionsByPattern",
+        kill_all_sessions_by_pattern,
+        strict=False,
         help="Kill the sessions that patterns match.",
     ),
     Command(
-        "removeQuerySettings", tell_all, admin_only=True, write_concern=True,
+        "removeQuerySettings",
+        tell_all,
+        admin_only=True,
+        write_concern=True,
         help="Forget what was set for the queries of a shape.",
     ),
     Command(
-        "setClusterParameter", tell_all, target="object", strict=False, admin_only=True,
+        "setClusterParameter",
+        tell_all,
+        target="object",
+        strict=False,
+        admin_only=True,
         help="Change a setting of the whole cluster.",
     ),
     Command(
-        "setDefaultRWConcern", tell_all, DEFAULT_CONCERNS, admin_only=True, write_concern=True,
+        "setDefaultRWConcern",
+        tell_all,
+        DEFAULT_CONCERNS,
+        admin_only=True,
+        write_concern=True,
         help="Set the concerns of commands that name none.",
     ),
     Command(
-        "setFeatureCompatibilityVersion", tell_all, VERSION, target="text", admin_only=True,
-        write_concern=True, help="Confirm the version whose features are used.",
+        "setFeatureCompatibilityVersion",
+        tell_all,
+        VERSION,
+        target="text",
+        admin_only=True,
+        write_concern=True,
+        help="Confirm the version whose features are used.",
     ),
     Command(
-        "setQuerySettings", tell_all, (Field("settings", "object", required=True),),
-        admin_only=True, write_concern=True,
+        "setQuerySettings",
+        tell_all,
+        (Field("settings", "object", required=True),),
+        admin_only=True,
+        write_concern=True,
         help="Set indexes and rejection for the queries of a shape.",
     ),
     Command(
-        "setUserWriteBlockMode", tell_all, WRITE_BLOCK, admin_only=True, write_concern=True,
+        "setUserWriteBlockMode",
+        tell_all,
+        WRITE_BLOCK,
+        admin_only=True,
+        write_concern=True,
         help="Refuse or take users' writes.",
     ),
     Command(
-        "validateDBMetadata", validate_db_metadata, METADATA,
+        "validateDBMetadata",
+        validate_db_metadata,
+        METADATA,
         help="Tell what the Stable API could not use.",
     ),
 )

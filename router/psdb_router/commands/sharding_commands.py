@@ -108,11 +108,10 @@ async def shard_version(request: Request) -> Reply:
     db, name = split_namespace(str(request.target))
     found = await router_of(request).routing.find(db, name)
     if not isinstance(found, ChunkMap):
-        raise MongoError(
-            Code.NAMESPACE_NOT_SHARDED, f"Collection {request.target} is not sharded."
-        )
+        raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Collection {request.target} is not sharded.")
     reply: Document = {
-        "version": found.version, "versionEpoch": found.row["lastmodEpoch"],
+        "version": found.version,
+        "versionEpoch": found.row["lastmodEpoch"],
         "versionTimestamp": found.row["timestamp"],
     }
     if request.args.get("fullMetadata"):
@@ -127,7 +126,8 @@ async def check_metadata(request: Request) -> Reply:
     reply = await router.routing.config.command("admin", {"_configsvrCheckMetadata": 1})
     target = request.target
     rows = [
-        row for row in reply["inconsistencies"]
+        row
+        for row in reply["inconsistencies"]
         if request.db == "admin" or _is_about(row["details"].get("namespace", ""), request)
     ]
     if request.args.get("checkIndexes"):
@@ -170,10 +170,14 @@ async def _index_differences(router: Router, request: Request) -> list[Document]
         db, name = split_namespace(ns)
         found = await router.routing.find(db, name)
         if isinstance(found, ChunkMap):
-            rows += differences(found.ns, found.row["uuid"], {
-                shard: await list_indexes(await router.routing.shard(shard), db, name)
-                for shard in found.owners
-            })
+            rows += differences(
+                found.ns,
+                found.row["uuid"],
+                {
+                    shard: await list_indexes(await router.routing.shard(shard), db, name)
+                    for shard in found.owners
+                },
+            )
     return rows
 
 
@@ -194,22 +198,26 @@ def differences(ns: str, uuid: Any, indexes: dict[str, list[Document]]) -> list[
     for name, specs_of in sorted(by_name.items()):
         missing = [shard for shard in indexes if shard not in specs_of]
         first, *others = specs_of.values()
-        differing = sorted({
-            key for spec in others for key in first | spec if first.get(key) != spec.get(key)
-        })
+        differing = sorted(
+            {key for spec in others for key in first | spec if first.get(key) != spec.get(key)}
+        )
         if missing or differing:
-            rows.append({
-                "type": "InconsistentIndex",
-                "description": "Found an index of a sharded collection that is inconsistent "
-                "between different shards",
-                "details": {
-                    "namespace": ns, "collectionUUID": uuid,
-                    "info": {
-                        "indexName": name, "missingFromShards": missing,
-                        "inconsistentProperties": differing,
+            rows.append(
+                {
+                    "type": "InconsistentIndex",
+                    "description": "Found an index of a sharded collection that is inconsistent "
+                    "between different shards",
+                    "details": {
+                        "namespace": ns,
+                        "collectionUUID": uuid,
+                        "info": {
+                            "indexName": name,
+                            "missingFromShards": missing,
+                            "inconsistentProperties": differing,
+                        },
                     },
-                },
-            })
+                }
+            )
     return rows
 
 
@@ -221,19 +229,22 @@ async def data_distribution(router: Router) -> list[Document]:
             ns = part["ns"]
             owned, orphaned = part["numOwnedDocuments"], part["numOrphanedDocs"]
             row = rows.setdefault(ns, {"ns": ns, "shards": []})
-            row["shards"].append({
-                "shardName": shard, "numOrphanedDocs": orphaned, "numOwnedDocuments": owned,
-                "ownedSizeBytes": part["ownedSizeBytes"],
-                "orphanedSizeBytes": part["orphanedSizeBytes"],
-            })
+            row["shards"].append(
+                {
+                    "shardName": shard,
+                    "numOrphanedDocs": orphaned,
+                    "numOwnedDocuments": owned,
+                    "ownedSizeBytes": part["ownedSizeBytes"],
+                    "orphanedSizeBytes": part["orphanedSizeBytes"],
+                }
+            )
     return [row for _, row in sorted(rows.items())]
 
 
 def _config(name: str, text: str, target: str = "string") -> Command:
     # The config server checks the fields: it has the command itself.
     return Command(
-        name, on_config, target=target, admin_only=True, strict=False, write_concern=True,
-        help=text,
+        name, on_config, target=target, admin_only=True, strict=False, write_concern=True, help=text
     )
 
 
@@ -248,8 +259,10 @@ COMMANDS = (
     _config("balancerStatus", "Whether the balancer is on.", "any"),
     _config("balancerStop", "Switch the balancer off.", "any"),
     Command(
-        "checkMetadataConsistency", check_metadata,
-        (Field("cursor", "object"), Field("checkIndexes", "safe bool")), target="any",
+        "checkMetadataConsistency",
+        check_metadata,
+        (Field("cursor", "object"), Field("checkIndexes", "safe bool")),
+        target="any",
         help="What is inconsistent in the catalog.",
     ),
     _config("cleanupReshardCollection", "See that a resharding has left nothing."),
@@ -258,13 +271,20 @@ COMMANDS = (
     _config("configureCollectionBalancing", "Settings of the balancer for a collection."),
     _config("enableSharding", "Create a database."),
     Command(
-        "flushRouterConfig", flush, target="any", admin_only=True,
+        "flushRouterConfig",
+        flush,
+        target="any",
+        admin_only=True,
         help="Forget what this router knows of the routing.",
     ),
     Command("getShardMap", shard_map, target="any", admin_only=True, help="Hosts of the shards."),
     Command(
-        "getShardVersion", shard_version, (Field("fullMetadata", "safe bool"),), target="string",
-        admin_only=True, help="The version of a collection.",
+        "getShardVersion",
+        shard_version,
+        (Field("fullMetadata", "safe bool"),),
+        target="string",
+        admin_only=True,
+        help="The version of a collection.",
     ),
     _config("mergeAllChunksOnShard", "Merge a shard's chunks."),
     _config("mergeChunks", "Merge neighbouring chunks."),

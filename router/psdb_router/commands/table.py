@@ -22,8 +22,15 @@ _OF_SHARDS: Final = ("cleanupOrphaned", "replSet", "shardingState", "splitVector
 """A router does not know commands that begin so at all, as in MongoDB."""
 
 ROUTER_COMMANDS: Final[CommandTable] = make_table(
-    tuple(row for row in NOT_YET if not row.name.startswith(_OF_SHARDS)), COMMON,
-    accounts.COMMANDS, cluster_commands.COMMANDS, maintenance_commands.COMMANDS,
-    settings_commands.COMMANDS, transactions.COMMANDS, sharding_commands.COMMANDS,
-    backup_commands.COMMANDS, key_analysis.COMMANDS, routes.COMMANDS,
+    tuple(row for row in NOT_YET if not row.name.startswith(_OF_SHARDS)),
+    COMMON,
+    accounts.COMMANDS,
+    cluster_commands.COMMANDS,
+    maintenance_commands.COMMANDS,
+    settings_commands.COMMANDS,
+    transactions.COMMANDS,
+    sharding_commands.COMMANDS,
+    backup_commands.COMMANDS,
+    key_analysis.COMMANDS,
+    routes.COMMANDS,
 )

@@ -146,9 +146,10 @@ class ForeignDatabase(OneServer):
     async def _lease(self, *, begun: bool) -> bool:
         """Ask for a lease, for new writes or those that have begun; StaleDbVersion after a move."""
         asked = self._now()
-        reply = await self._router.routing.config.command("admin", {
-            "_configsvrLease": self._row["_id"], "version": self._row["version"], "begun": begun,
-        })
+        reply = await self._router.routing.config.command(
+            "admin",
+            {"_configsvrLease": self._row["_id"], "version": self._row["version"], "begun": begun},
+        )
         if reply["seconds"]:
             self._end_until = max(self._end_until, asked + reply["seconds"])
             if not begun:  # a write that begins last has time to ask for more

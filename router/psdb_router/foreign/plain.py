@@ -10,13 +10,18 @@ from psdb_base import bson_codec
 from psdb_base.values import Document
 from psdb_server.dispatch.replies import close_body, document_elements
 
-_OURS: Final = frozenset({
-    "$audit", "$clusterTime", "runtimeConstants", "stmtId", "stmtIds",
-})
-_THEIRS: Final = frozenset({
-    "$clusterTime", "$configTime", "$topologyTime", "electionId", "opTime", "operationTime",
-    "topologyVersion",
-})
+_OURS: Final = frozenset({"$audit", "$clusterTime", "runtimeConstants", "stmtId", "stmtIds"})
+_THEIRS: Final = frozenset(
+    {
+        "$clusterTime",
+        "$configTime",
+        "$topologyTime",
+        "electionId",
+        "opTime",
+        "operationTime",
+        "topologyVersion",
+    }
+)
 
 
 def command_for(body: Document, engine: Document, mask: int) -> Document:

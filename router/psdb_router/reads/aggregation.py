@@ -72,9 +72,7 @@ class RouterPorts(RowPorts):
 
     """
 
-    def __init__(
-        self, router: Router, passthrough: Passthrough
-    ) -> None:
+    def __init__(self, router: Router, passthrough: Passthrough) -> None:
         super().__init__(router)
         self.passthrough = passthrough
         self.scripts: Scripts | None = None
@@ -107,7 +105,11 @@ class RouterPorts(RowPorts):
         return RouterForeign(self, database, collection)
 
     def matching(
-        self, database: str, collection: str, spec: Document, env: Env,  # noqa: ARG002
+        self,
+        database: str,
+        collection: str,
+        spec: Document,
+        env: Env,  # noqa: ARG002
     ) -> AsyncIterator[Batch]:
         """Read what a filter matches of a collection."""
         return read_all(self, database, collection, spec)
@@ -172,10 +174,16 @@ class RouterForeign:
             name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
             for name in sorted(pipeline.context.expressions.variables)
         }
-        return run_pipeline(self._ports, {
-            "aggregate": self._name, "pipeline": list(pipeline.spec), "let": let, "$db": self._db,
-            **self._ports.passthrough.reading("allowDiskUse", "collation"),
-        })
+        return run_pipeline(
+            self._ports,
+            {
+                "aggregate": self._name,
+                "pipeline": list(pipeline.spec),
+                "let": let,
+                "$db": self._db,
+                **self._ports.passthrough.reading("allowDiskUse", "collation"),
+            },
+        )
 
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
@@ -220,9 +228,7 @@ def _has_variables(spec: Any) -> bool:
     return "$$" in repr(spec)
 
 
-async def read_all(
-    ports: RouterPorts, db: str, name: str, spec: Document
-) -> AsyncIterator[Batch]:
+async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> AsyncIterator[Batch]:
     """Read what a filter matches of a collection, wherever it is."""
     passthrough = ports.passthrough
     command: Document = {"find": name, "filter": spec, **passthrough.reading()}
@@ -244,9 +250,7 @@ async def read_all(
             await stream.close()
 
 
-async def _open_anywhere(
-    ports: RouterPorts, db: str, name: str, command: Document
-) -> list[Stream]:
+async def _open_anywhere(ports: RouterPorts, db: str, name: str, command: Document) -> list[Stream]:
     """Open a find on all shards that have to do with it."""
     router = ports.router
 
@@ -276,7 +280,9 @@ async def _read_view(
         )
     base = view["ns"].partition(".")[2]
     body: Document = {
-        "aggregate": base, "pipeline": [*view["pipeline"], {"$match": spec}], "$db": db,
+        "aggregate": base,
+        "pipeline": [*view["pipeline"], {"$match": spec}],
+        "$db": db,
         **passthrough.reading("allowDiskUse", "collation"),
     }
     async for batch in run_pipeline(ports, body):
@@ -381,21 +387,30 @@ def _shards(
 
 
 async def _run(
-    ports: RouterPorts, body: Document, found: ChunkMap | Target, shards: list[str],
-    split: SplitPipeline, env: Env,
+    ports: RouterPorts,
+    body: Document,
+    found: ChunkMap | Target,
+    shards: list[str],
+    split: SplitPipeline,
+    env: Env,
 ) -> AsyncIterator[Batch]:
     """Open the shards' part and put the router's part behind it."""
     run = Run(
-        ports, env, allow_disk_use=bool(body.get("allowDiskUse", True)),
+        ports,
+        env,
+        allow_disk_use=bool(body.get("allowDiskUse", True)),
         memory_bytes=ports.router.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"],
         scripted=ports.scripts is not None,
     )
     if type(body["aggregate"]) is not str:
         return split.merger.run(_nothing(), run)  # such as $documents
     command: Document = {
-        "aggregate": body["aggregate"], "pipeline": split.shard_pipeline,
-        "cursor": {"batchSize": _BATCH_DOCUMENTS}, "fromRouter": True,
-        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])), **ports.passthrough.reading(),
+        "aggregate": body["aggregate"],
+        "pipeline": split.shard_pipeline,
+        "cursor": {"batchSize": _BATCH_DOCUMENTS},
+        "fromRouter": True,
+        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
+        **ports.passthrough.reading(),
     } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
     targets: list[tuple[Shard, Routed | None]]
     if isinstance(found, ChunkMap):
@@ -443,19 +458,26 @@ async def explain(
     split = split_pipeline(compiled)
     shards = _shards(router, found, compiled, body)
     inner: Document = {
-        "aggregate": body["aggregate"], "pipeline": split.shard_pipeline, "cursor": {},
-        "fromRouter": True, WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
+        "aggregate": body["aggregate"],
+        "pipeline": split.shard_pipeline,
+        "cursor": {},
+        "fromRouter": True,
+        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
     } | {name: body[name] for name in ("collation", "let", "hint") if name in body}
     parts: Document = {}
     for shard in shards:
         routed = found.routed(shard) if isinstance(found, ChunkMap) else found.routed
         reply = await passthrough.run(
-            await router.routing.shard(shard), body["$db"],
-            {"explain": inner, "verbosity": verbosity}, routed,
+            await router.routing.shard(shard),
+            body["$db"],
+            {"explain": inner, "verbosity": verbosity},
+            routed,
         )
         parts[shard] = {"host": router.routing.host_of(shard), **without_times(reply)}
     return {
-        "mergeType": "router", "splitPipeline": split.explain(), "shards": parts,
+        "mergeType": "router",
+        "splitPipeline": split.explain(),
+        "shards": parts,
         "serverInfo": {"host": router.host.rpartition(":")[0], "version": MONGODB_VERSION},
         "command": {name: value for name, value in body.items() if name != "lsid"},
     }

@@ -46,7 +46,10 @@ def as_router(document: Document, shard: str, host: str) -> Document:
         totals = {
             name: statistics.get(name, 0)
             for name in (
-                "nReturned", "executionTimeMillis", "totalKeysExamined", "totalDocsExamined",
+                "nReturned",
+                "executionTimeMillis",
+                "totalKeysExamined",
+                "totalDocsExamined",
             )
         }
         result["executionStats"] = {
@@ -82,11 +85,15 @@ def merged(
         stage = "SHARD_MERGE_SORT" if command.get("sort") else "SHARD_MERGE"
     planners = []
     for shard, part in parts.items():
-        planners.append({
-            "explainVersion": part.get("explainVersion", "1"), "shardName": shard,
-            "connectionString": hosts[shard], "serverInfo": part.get("serverInfo", {}),
-            **part.get("queryPlanner", {}),
-        })
+        planners.append(
+            {
+                "explainVersion": part.get("explainVersion", "1"),
+                "shardName": shard,
+                "connectionString": hosts[shard],
+                "serverInfo": part.get("serverInfo", {}),
+                **part.get("queryPlanner", {}),
+            }
+        )
     result: Document = {
         "explainVersion": "1",
         "queryPlanner": {"winningPlan": {"stage": stage, "shards": planners}},
@@ -100,7 +107,8 @@ def merged(
         result["executionStats"] = {
             **totals,
             "executionStages": {
-                "stage": stage, **totals,
+                "stage": stage,
+                **totals,
                 "shards": [
                     {"shardName": shard, **part["executionStats"]} for shard, part in parts.items()
                 ],

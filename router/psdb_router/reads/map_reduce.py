@@ -37,10 +37,13 @@ async def map_reduce(request: Request, found: ChunkMap | Target) -> Document:
     args = _FIELDS.parse(body, _OTHERS)
     output = parse_output(args["out"], db)
     source: Document = {
-        "aggregate": name, "pipeline": pipeline_of(args), "$db": db,
+        "aggregate": name,
+        "pipeline": pipeline_of(args),
+        "$db": db,
         **{option: value for option, value in body.items() if option in GENERIC_FIELDS},
     } | {
-        option: args[option] for option in ("bypassDocumentValidation", "collation")
+        option: args[option]
+        for option in ("bypassDocumentValidation", "collation")
         if args.get(option)
     }
     if isinstance(found, ChunkMap) and "defaultCollation" in found.row:

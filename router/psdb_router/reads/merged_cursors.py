@@ -29,18 +29,27 @@ from psdb_server.dispatch.operations import Operation
 Key = Callable[[Document], Any]
 _GROWTH: Final = 8
 """What is read ahead grows with what was read, so a cursor that is left open holds little."""
-_UNREACHABLE: Final = frozenset({
-    int(Code.HOST_UNREACHABLE), int(Code.HOST_NOT_FOUND), int(Code.NETWORK_TIMEOUT),
-    int(Code.FAILED_TO_SATISFY_READ_PREFERENCE),
-})
+_UNREACHABLE: Final = frozenset(
+    {
+        int(Code.HOST_UNREACHABLE),
+        int(Code.HOST_NOT_FOUND),
+        int(Code.NETWORK_TIMEOUT),
+        int(Code.FAILED_TO_SATISFY_READ_PREFERENCE),
+    }
+)
 
 
 class Stream:
     """The documents of one shard's cursor."""
 
     def __init__(
-        self, passthrough: Passthrough, channel: Shard, db: str, collection: str,
-        cursor_id: int, batch: list[bytes],
+        self,
+        passthrough: Passthrough,
+        channel: Shard,
+        db: str,
+        collection: str,
+        cursor_id: int,
+        batch: list[bytes],
     ) -> None:
         self.passthrough = passthrough
         self._channel = channel
@@ -60,8 +69,10 @@ class Stream:
         """Have the next batch sent, if there is one and it was not asked for."""
         if self.cursor_id and self._next is None:
             command: Document = {
-                "getMore": Int64(self.cursor_id), "collection": self._collection,
-                "batchSize": _GROWTH * (self._received + 1), **self.passthrough.going_on(),
+                "getMore": Int64(self.cursor_id),
+                "collection": self._collection,
+                "batchSize": _GROWTH * (self._received + 1),
+                **self.passthrough.going_on(),
             }
             work = self.passthrough.send(self._channel, self._db, command)
             self._next = asyncio.get_running_loop().create_task(work)
@@ -105,8 +116,12 @@ class Stream:
 
 
 async def open_streams(
-    passthrough: Passthrough, db: str, command: Document,
-    targets: list[tuple[Shard, Routed | None]], *, partial: bool = False,
+    passthrough: Passthrough,
+    db: str,
+    command: Document,
+    targets: list[tuple[Shard, Routed | None]],
+    *,
+    partial: bool = False,
 ) -> tuple[list[Stream], bool]:
     """Open a cursor on each target; all or none.
 
@@ -150,8 +165,11 @@ def _is_unreachable(error: BaseException) -> bool:
 
 
 def _streams(
-    passthrough: Passthrough, db: str, command: Document,
-    targets: list[tuple[Shard, Routed | None]], bodies: list[bytes | BaseException],
+    passthrough: Passthrough,
+    db: str,
+    command: Document,
+    targets: list[tuple[Shard, Routed | None]],
+    bodies: list[bytes | BaseException],
 ) -> tuple[list[Stream], list[BaseException]]:
     """Return the streams of the replies that are cursors, and the errors of the others."""
     name = next(iter(command.values()))
@@ -187,8 +205,14 @@ class MergedSource:
     """
 
     def __init__(
-        self, streams: list[Stream], *, key: Key | None = None, skip: int = 0, limit: int = 0,
-        shape: Callable[[Document], Document] | None = None, partial: bool = False,
+        self,
+        streams: list[Stream],
+        *,
+        key: Key | None = None,
+        skip: int = 0,
+        limit: int = 0,
+        shape: Callable[[Document], Document] | None = None,
+        partial: bool = False,
     ) -> None:
         self._partial = partial
         self.missing = False

@@ -37,7 +37,11 @@ class RowPorts:
         raise _refused(f"reading {database}.{collection}")
 
     def source(
-        self, name: str, spec: Any, database: str, collection: str | None,  # noqa: ARG002
+        self,
+        name: str,
+        spec: Any,
+        database: str,
+        collection: str | None,  # noqa: ARG002
     ) -> AsyncIterator[Batch]:
         """Refuse stages that read a server."""
         raise _refused(name)
@@ -55,7 +59,11 @@ class RowPorts:
         raise _refused("$merge")
 
     async def merge(
-        self, target: Any, key: Any, batch: Batch, env: Env  # noqa: ARG002
+        self,
+        target: Any,
+        key: Any,
+        batch: Batch,
+        env: Env,  # noqa: ARG002
     ) -> MongoError | None:
         """Refuse `$merge`."""
         raise _refused("$merge")

@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from psdb_router.server import Router
 
 
-
 def context_of(
     router: Router, body: Document, op: Operation | None = None
 ) -> tuple[CompileContext, Env]:
@@ -92,12 +91,15 @@ async def find(request: Request, found: ChunkMap) -> Any:
     passthrough = Passthrough.of(replace(request, body=body))
     key, shape, command = _split_find(router, passthrough)
     streams, missing = await open_streams(
-        passthrough, request.db, command, await targets_for(router, found, shards),
-        partial=partial,
+        passthrough, request.db, command, await targets_for(router, found, shards), partial=partial
     )
     source = MergedSource(
-        streams, key=key, skip=int(body.get("skip", 0)), limit=int(body.get("limit", 0)),
-        shape=shape, partial=partial,
+        streams,
+        key=key,
+        skip=int(body.get("skip", 0)),
+        limit=int(body.get("limit", 0)),
+        shape=shape,
+        partial=partial,
     )
     source.missing = missing
     if missing and request.op.deadline is not None:
@@ -105,7 +107,11 @@ async def find(request: Request, found: ChunkMap) -> Any:
         request.op.deadline += request.generic.max_time_ms / 1000
     size = body.get("batchSize", FIRST_BATCH_COUNT)
     return await first_batch(
-        request, source, found.ns, int(size), single=bool(body.get("singleBatch")),
+        request,
+        source,
+        found.ns,
+        int(size),
+        single=bool(body.get("singleBatch")),
         interrupt=source.close,
     )
 
@@ -118,9 +124,7 @@ def _well_formed(body: Document) -> bool:
     return all(type(body.get(name, {})) is dict for name in ("filter", "sort", "projection"))
 
 
-def _split_find(
-    router: Router, passthrough: Passthrough
-) -> tuple[Key | None, Any, Document]:
+def _split_find(router: Router, passthrough: Passthrough) -> tuple[Key | None, Any, Document]:
     """Return the merge's key, the final projection, and the command for each shard."""
     body = passthrough.body
     context, env = context_of(router, body)
@@ -189,7 +193,12 @@ def _near_key(spec: Document, context: CompileContext) -> Key | None:
 
 
 async def first_batch(
-    request: Request, source: Any, ns: str, size: int, *, single: bool = False,
+    request: Request,
+    source: Any,
+    ns: str,
+    size: int,
+    *,
+    single: bool = False,
     interrupt: Callable[[], Awaitable[None]] | None = None,
 ) -> RawReply:
     """Answer with a source's first batch; leave a cursor for the rest.
@@ -215,9 +224,11 @@ async def first_batch(
         opened.no_timeout = bool(request.body.get("noCursorTimeout", False))
         opened.seconds_left = op.remaining_seconds()
         cursor_id = opened.id
-    return RawReply(replies.cursor_elements(
-        cursor_id, ns, batch, b"firstBatch", partial=_is_partial(source), at=_time_of(op)
-    ))
+    return RawReply(
+        replies.cursor_elements(
+            cursor_id, ns, batch, b"firstBatch", partial=_is_partial(source), at=_time_of(op)
+        )
+    )
 
 
 def _time_of(op: Operation) -> Timestamp | None:
@@ -240,8 +251,7 @@ async def get_more(request: Request) -> RawReply:
     try:
         if body.get("maxTimeMS"):
             raise MongoError(
-                Code.BAD_VALUE,
-                "cannot set maxTimeMS on getMore command for a non-awaitData cursor",
+                Code.BAD_VALUE, "cannot set maxTimeMS on getMore command for a non-awaitData cursor"
             )
         if cursor.seconds_left is not None:
             op.deadline = op.started + cursor.seconds_left
@@ -256,9 +266,11 @@ async def get_more(request: Request) -> RawReply:
     if cursor.exhausted:
         await router.cursors.end(cursor)
         cursor_id = 0
-    return RawReply(replies.cursor_elements(
-        cursor_id, ns, batch, b"nextBatch", partial=_is_partial(cursor.source), at=_time_of(op)
-    ))
+    return RawReply(
+        replies.cursor_elements(
+            cursor_id, ns, batch, b"nextBatch", partial=_is_partial(cursor.source), at=_time_of(op)
+        )
+    )
 
 
 async def count(request: Request, found: ChunkMap) -> Any:
@@ -286,13 +298,16 @@ def _countable(body: Document) -> bool:
 
 
 async def _on_each(
-    passthrough: Passthrough, request: Request, command: Document, found: ChunkMap,
+    passthrough: Passthrough,
+    request: Request,
+    command: Document,
+    found: ChunkMap,
     shards: list[str],
 ) -> list[Document]:
     targets = await targets_for(router_of(request), found, shards)
-    return await asyncio.gather(*(
-        passthrough.run(channel, request.db, command, routed) for channel, routed in targets
-    ))
+    return await asyncio.gather(
+        *(passthrough.run(channel, request.db, command, routed) for channel, routed in targets)
+    )
 
 
 async def distinct(request: Request, found: ChunkMap) -> Any:

@@ -75,7 +75,10 @@ class Passthrough:
     __slots__ = ("body", "connection", "moment", "note_reply", "op")
 
     def __init__(
-        self, connection: Connection, body: Document, op: Operation,
+        self,
+        connection: Connection,
+        body: Document,
+        op: Operation,
         note_reply: Callable[[bytes], None] = lambda _: None,
         moment: Callable[[Operation], tuple[DatetimeMS, Timestamp]] | None = None,
     ) -> None:
@@ -134,14 +137,19 @@ class Passthrough:
     def own_fields(self, *without: str) -> Document:
         """Return what the client's command says beside its generic arguments."""
         return {
-            name: value for name, value in self.body.items()
+            name: value
+            for name, value in self.body.items()
             if name not in GENERIC_FIELDS and name not in without
         }
 
     # -- the requests ----------------------------------------------------------------------------
 
     async def send(
-        self, channel: Shard, db: str, command: Document, routed: Routed | None = None,
+        self,
+        channel: Shard,
+        db: str,
+        command: Document,
+        routed: Routed | None = None,
         sequences: Sequence[tuple[str, list[bytes]]] = (),
     ) -> bytes:
         """Send a command and return the reply's body as it came, ok or not."""
@@ -155,7 +163,15 @@ class Passthrough:
             body = bson_codec.encode(command)
         raw = build_op_msg(1, 0, body, sequences=sequences)
         message = Message(
-            raw, 1, 0, OP_MSG, 0, body, list(sequences), decoded=command, routed=routed,
+            raw,
+            1,
+            0,
+            OP_MSG,
+            0,
+            body,
+            list(sequences),
+            decoded=command,
+            routed=routed,
             internal=True,
         )
         transaction = self.op.transaction

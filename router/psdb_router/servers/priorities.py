@@ -17,10 +17,30 @@ from psdb_wire.frames import BODY_AT
 from psdb_wire.pool import Priority
 
 _CONTROL: Final = ENDING | {
-    "configureFailPoint", "connPoolStats", "currentOp", "endSessions", "fsync", "fsyncUnlock",
-    "getLog", "getParameter", "hello", "hostInfo", "isMaster", "ismaster", "killAllSessions",
-    "killAllSessionsByPattern", "killCursors", "killOp", "killSessions", "lockInfo", "ping",
-    "refreshSessions", "serverStatus", "setParameter", "shutdown", "top",
+    "configureFailPoint",
+    "connPoolStats",
+    "currentOp",
+    "endSessions",
+    "fsync",
+    "fsyncUnlock",
+    "getLog",
+    "getParameter",
+    "hello",
+    "hostInfo",
+    "isMaster",
+    "ismaster",
+    "killAllSessions",
+    "killAllSessionsByPattern",
+    "killCursors",
+    "killOp",
+    "killSessions",
+    "lockInfo",
+    "ping",
+    "refreshSessions",
+    "serverStatus",
+    "setParameter",
+    "shutdown",
+    "top",
 }
 _CURSORS_MAX: Final = 100_000
 
@@ -60,6 +80,8 @@ def _waits(name: str, body: Document) -> bool:
         return bool(body.get("awaitData"))
     pipeline: Any = body.get("pipeline") if name == "aggregate" else None
     return (
-        type(pipeline) is list and bool(pipeline)
-        and type(pipeline[0]) is dict and "$changeStream" in pipeline[0]
+        type(pipeline) is list
+        and bool(pipeline)
+        and type(pipeline[0]) is dict
+        and "$changeStream" in pipeline[0]
     )

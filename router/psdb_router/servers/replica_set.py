@@ -55,8 +55,11 @@ _UNREACHABLE: Final = frozenset(
     {int(Code.HOST_UNREACHABLE), int(Code.NETWORK_TIMEOUT), int(Code.HOST_NOT_FOUND)}
 )
 _REFUSED: Final = frozenset(
-    {int(Code.NOT_WRITABLE_PRIMARY), int(Code.NOT_PRIMARY_NO_SECONDARY_OK),
-     int(Code.NOT_PRIMARY_OR_SECONDARY)}
+    {
+        int(Code.NOT_WRITABLE_PRIMARY),
+        int(Code.NOT_PRIMARY_NO_SECONDARY_OK),
+        int(Code.NOT_PRIMARY_OR_SECONDARY),
+    }
 )
 """Errors of a member that did nothing: the router's own commands are sent again."""
 
@@ -66,8 +69,11 @@ class _Member:
 
     def __init__(self, world: World, address: str, greeting: Greeting) -> None:
         self._make: Callable[..., ConnectionPool] = lambda **options: ConnectionPool(
-            world.network, *split_address(address), greeting,
-            connect_seconds=CONNECT_SECONDS, idle_seconds_max=IDLE_SECONDS_MAX,
+            world.network,
+            *split_address(address),
+            greeting,
+            connect_seconds=CONNECT_SECONDS,
+            idle_seconds_max=IDLE_SECONDS_MAX,
             **{"size_max": world.connections_max, **options},
         )
         self.address = address
@@ -102,8 +108,13 @@ class ReplicaSetShard:
     """
 
     def __init__(
-        self, world: World, name: str, seeds: list[str], *,
-        selection_seconds: float = SELECTION_SECONDS, greeting: Greeting | None = None,
+        self,
+        world: World,
+        name: str,
+        seeds: list[str],
+        *,
+        selection_seconds: float = SELECTION_SECONDS,
+        greeting: Greeting | None = None,
     ) -> None:
         self._greeting = greeting or as_server(world)
         self.view = ReplicaSet.seeded(name, seeds)
@@ -343,9 +354,9 @@ class ReplicaSetShard:
         if known is None:
             sample = now - start
             member.round_trip += (sample - member.round_trip) * (0.2 if member.round_trip else 1)
-        self._learn(topology.described(
-            member.address, reply, now=now, round_trip=member.round_trip
-        ))
+        self._learn(
+            topology.described(member.address, reply, now=now, round_trip=member.round_trip)
+        )
         server = self.view.server(member.address)
         if server is None or server.kind == topology.UNKNOWN:
             await asyncio.sleep(PAUSE_SECONDS)

@@ -45,9 +45,7 @@ def decoded(body: bytes) -> Document:
 
 def without_times(document: Document) -> Document:
     """Return a reply without `ok` and the cluster's times."""
-    return {
-        name: value for name, value in document.items() if name not in ("ok", *_TIMES)
-    }
+    return {name: value for name, value in document.items() if name not in ("ok", *_TIMES)}
 
 
 def read_batch(body: bytes) -> tuple[int, list[bytes]]:

@@ -37,7 +37,8 @@ def parse_preference(document: Any) -> Preference:
     tags: Any = document.get("tags")
     tag_sets = tuple(
         tuple(sorted((name, str(value)) for name, value in tag_set.items()))
-        for tag_set in (tags if type(tags) is list else []) if type(tag_set) is dict
+        for tag_set in (tags if type(tags) is list else [])
+        if type(tag_set) is dict
     )
     staleness: Any = document.get("maxStalenessSeconds", 0)
     seconds = float(staleness) if isinstance(staleness, int | float) else 0.0
@@ -58,8 +59,12 @@ def allowed(view: ReplicaSet, preference: Preference, heartbeat_seconds: float) 
     if mode == "primary" or (mode == "primaryPreferred" and primary is not None):
         return [] if primary is None else [primary]
     secondaries = _tagged(
-        _fresh(view, [one for one in view.servers if one.kind == SECONDARY], preference,
-               heartbeat_seconds),
+        _fresh(
+            view,
+            [one for one in view.servers if one.kind == SECONDARY],
+            preference,
+            heartbeat_seconds,
+        ),
         preference,
     )
     if mode == "secondaryPreferred" and not secondaries:
@@ -107,10 +112,23 @@ def _near(servers: list[Server]) -> list[Server]:
     return [one for one in servers if one.round_trip <= fastest + LATENCY_WINDOW_SECONDS]
 
 
-_READS: Final = frozenset({
-    "_configsvrGetShards", "_configsvrReadRouting", "aggregate", "collStats", "count", "dataSize",
-    "dbStats", "distinct", "explain", "find", "listCollections", "listDatabases", "listIndexes",
-})
+_READS: Final = frozenset(
+    {
+        "_configsvrGetShards",
+        "_configsvrReadRouting",
+        "aggregate",
+        "collStats",
+        "count",
+        "dataSize",
+        "dbStats",
+        "distinct",
+        "explain",
+        "find",
+        "listCollections",
+        "listDatabases",
+        "listIndexes",
+    }
+)
 """Commands that a read preference moves; all others go to the primary."""
 
 
@@ -152,15 +170,38 @@ def may_send_again(body: Document) -> bool:
 
 _AGAIN: Final = _READS | {"hello", "ping"}
 
-_TWICE: Final = frozenset({
-    "addShard", "addShardToZone", "balancerCollectionStatus", "balancerStart", "balancerStatus",
-    "balancerStop", "clearJumboFlag", "configureCollectionBalancing", "enableSharding",
-    "mergeAllChunksOnShard", "mergeChunks", "moveChunk", "movePrimary", "moveRange",
-    "refineCollectionShardKey", "removeShard", "removeShardFromZone", "setAllowMigrations",
-    "shardCollection", "updateZoneKeyRange", "moveCollection", "reshardCollection",
-    "unshardCollection", "commitReshardCollection", "analyzeShardKey", "configureQueryAnalyzer",
-    "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
-})
+_TWICE: Final = frozenset(
+    {
+        "addShard",
+        "addShardToZone",
+        "balancerCollectionStatus",
+        "balancerStart",
+        "balancerStatus",
+        "balancerStop",
+        "clearJumboFlag",
+        "configureCollectionBalancing",
+        "enableSharding",
+        "mergeAllChunksOnShard",
+        "mergeChunks",
+        "moveChunk",
+        "movePrimary",
+        "moveRange",
+        "refineCollectionShardKey",
+        "removeShard",
+        "removeShardFromZone",
+        "setAllowMigrations",
+        "shardCollection",
+        "updateZoneKeyRange",
+        "moveCollection",
+        "reshardCollection",
+        "unshardCollection",
+        "commitReshardCollection",
+        "analyzeShardKey",
+        "configureQueryAnalyzer",
+        "transitionFromDedicatedConfigServer",
+        "transitionToDedicatedConfigServer",
+    }
+)
 _ONCE: Final = frozenset({"_shardsvrMoveRange"})
 """Its sender looks how it ended before it asks again."""
 
@@ -168,6 +209,4 @@ _ONCE: Final = frozenset({"_shardsvrMoveRange"})
 def is_idempotent(command: Document) -> bool:
     """Tell whether a command of the cluster's own may be carried out twice, one after the other."""
     name = next(iter(command), "")
-    return name in _TWICE or (
-        name.startswith(("_configsvr", "_shardsvr")) and name not in _ONCE
-    )
+    return name in _TWICE or (name.startswith(("_configsvr", "_shardsvr")) and name not in _ONCE)

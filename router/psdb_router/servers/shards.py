@@ -109,7 +109,9 @@ class RemoteShard(OneServer):
     async def command(self, db: str, command: Document) -> Document:
         """Run a command of the router's own."""
         return await run_command(
-            lambda raw: self._request(raw, command), (self._last_request + 1) & 0x7FFFFFFF, db,
+            lambda raw: self._request(raw, command),
+            (self._last_request + 1) & 0x7FFFFFFF,
+            db,
             command,
         )
 
@@ -167,7 +169,8 @@ class LocalShard(OneServer):
     """
 
     def __init__(
-        self, handler: Callable[[Connection, Message], Awaitable[Any]],
+        self,
+        handler: Callable[[Connection, Message], Awaitable[Any]],
         next_connection_id: Callable[[], int],
         node: Node | None = None,
     ) -> None:
@@ -203,7 +206,12 @@ def connect_over_network(world: World, host: str) -> Shard:
         from psdb_router.servers.replica_set import ReplicaSetShard
 
         return ReplicaSetShard(world, set_name, addresses.split(","), greeting=greeting)
-    return RemoteShard(lambda: ConnectionPool(
-        world.network, *split_address(addresses), greeting,
-        size_max=world.connections_max, idle_seconds_max=IDLE_SECONDS_MAX,
-    ))
+    return RemoteShard(
+        lambda: ConnectionPool(
+            world.network,
+            *split_address(addresses),
+            greeting,
+            size_max=world.connections_max,
+            idle_seconds_max=IDLE_SECONDS_MAX,
+        )
+    )

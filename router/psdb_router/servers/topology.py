@@ -79,10 +79,17 @@ def described(address: str, reply: Document, *, now: float, round_trip: float) -
         election = Election(reply["electionId"], int(reply.get("setVersion", 0)))
     last_write = reply.get("lastWrite", {}).get("lastWriteDate")
     return Server(
-        address, _kind(reply), reply.get("setName"), _lower(reply.get("me")), tuple(hosts),
-        _lower(reply.get("primary")), election,
+        address,
+        _kind(reply),
+        reply.get("setName"),
+        _lower(reply.get("me")),
+        tuple(hosts),
+        _lower(reply.get("primary")),
+        election,
         tuple(sorted((name, str(value)) for name, value in reply.get("tags", {}).items())),
-        None if last_write is None else int(last_write), now, round_trip,
+        None if last_write is None else int(last_write),
+        now,
+        round_trip,
         reply.get("topologyVersion"),
     )
 
@@ -163,9 +170,9 @@ class ReplicaSet(Struct, frozen=True):
         view = self
         if server.election is not None:
             if self.latest is not None and server.election < self.latest:
-                return self.with_server(unknown(
-                    server.address, "it takes itself for the primary of an older election"
-                ))
+                return self.with_server(
+                    unknown(server.address, "it takes itself for the primary of an older election")
+                )
             view = replace(view, latest=server.election)
         for other in view.servers:
             if other.kind == PRIMARY and other.address != server.address:
@@ -184,9 +191,7 @@ class ReplicaSet(Struct, frozen=True):
 
     def with_server(self, server: Server) -> ReplicaSet:
         """Return the view with what is known of one member replaced."""
-        servers = tuple(
-            server if one.address == server.address else one for one in self.servers
-        )
+        servers = tuple(server if one.address == server.address else one for one in self.servers)
         return replace(self, servers=servers)
 
     def with_hosts(self, hosts: tuple[str, ...]) -> ReplicaSet:
@@ -199,6 +204,4 @@ class ReplicaSet(Struct, frozen=True):
 
     def without(self, address: str) -> ReplicaSet:
         """Return the view without a member."""
-        return replace(
-            self, servers=tuple(one for one in self.servers if one.address != address)
-        )
+        return replace(self, servers=tuple(one for one in self.servers if one.address != address))

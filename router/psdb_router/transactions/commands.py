@@ -83,9 +83,7 @@ async def commit_own(transaction: RoutedTransaction, concern: Document) -> Docum
     command: Document = {"commitTransaction": 1}
     if len(written) > 1:
         command = {"coordinateCommitTransaction": 1, "participants": _participants(transaction)}
-    return await written[0].channel.command(
-        "admin", {**command, **transaction.fields(), **concern}
-    )
+    return await written[0].channel.command("admin", {**command, **transaction.fields(), **concern})
 
 
 async def _confirm_reads(transaction: RoutedTransaction) -> None:
@@ -109,10 +107,15 @@ async def _coordinate(request: Request, shard: str, participants: list[Document]
     """Have a shard see to the commit on all; without participants it tells how it has ended."""
     channel = await router_of(request).routing.shard(shard)
     passthrough = Passthrough.of(request)
-    reply = await passthrough.run(channel, "admin", {
-        "coordinateCommitTransaction": 1, "participants": participants,
-        **passthrough.internal("autocommit", "writeConcern"),
-    })
+    reply = await passthrough.run(
+        channel,
+        "admin",
+        {
+            "coordinateCommitTransaction": 1,
+            "participants": participants,
+            **passthrough.internal("autocommit", "writeConcern"),
+        },
+    )
     return without_times(reply)
 
 
@@ -130,11 +133,21 @@ async def _recover(request: Request) -> Any:
 
 COMMANDS = (
     Command(
-        "abortTransaction", abort, (Field("recoveryToken", "object"),), admin_only=True,
-        write_concern=True, api_v1=True, help="Abort a transaction.",
+        "abortTransaction",
+        abort,
+        (Field("recoveryToken", "object"),),
+        admin_only=True,
+        write_concern=True,
+        api_v1=True,
+        help="Abort a transaction.",
     ),
     Command(
-        "commitTransaction", commit, (Field("recoveryToken", "object"),), admin_only=True,
-        write_concern=True, api_v1=True, help="Commit a transaction.",
+        "commitTransaction",
+        commit,
+        (Field("recoveryToken", "object"),),
+        admin_only=True,
+        write_concern=True,
+        api_v1=True,
+        help="Commit a transaction.",
     ),
 )

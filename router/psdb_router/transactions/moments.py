@@ -50,7 +50,8 @@ def fix(request: Request) -> Document:
         time = request.node.clock.now
         # The shards may not have heard of it yet.
         body = {
-            **body, "readConcern": {**concern, "atClusterTime": time},
+            **body,
+            "readConcern": {**concern, "atClusterTime": time},
             "$clusterTime": {"clusterTime": time},
         }
     request.op.snapshot = Moment(time, is_first_choice=first)

@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
     from psdb_wire.connection import Connection
 
-_OWN_FIELDS: Final = frozenset({
-    "autocommit", "lsid", "readConcern", "startTransaction", "txnNumber", "writeConcern",
-})
+_OWN_FIELDS: Final = frozenset(
+    {"autocommit", "lsid", "readConcern", "startTransaction", "txnNumber", "writeConcern"}
+)
 
 
 class Participant:
@@ -148,7 +148,9 @@ class RoutedTransaction:
     def fields(self, part: Participant | None = None) -> Document:
         """Return what makes a command a part of it; for a shard that knows it, or one that does."""
         fields: Document = {
-            "lsid": self._session, "txnNumber": Int64(self.number), "autocommit": False,
+            "lsid": self._session,
+            "txnNumber": Int64(self.number),
+            "autocommit": False,
         }
         if part is not None and not part.begun:
             fields["startTransaction"] = True
@@ -165,9 +167,9 @@ class RoutedTransaction:
         return [part for part in self.parts.values() if part.writes and part.begun]
 
 
-_WRITING: Final = frozenset({
-    "bulkWrite", "create", "createIndexes", "delete", "findAndModify", "insert", "update",
-})
+_WRITING: Final = frozenset(
+    {"bulkWrite", "create", "createIndexes", "delete", "findAndModify", "insert", "update"}
+)
 _NOT_BEGUN: Final = STALE_CODES | {int(Code.SNAPSHOT_TOO_OLD)}
 """With these errors a shard refuses a command before it makes it a part of the transaction."""
 
@@ -192,9 +194,7 @@ def remade(message: Message, body: Document) -> Message:
 def _begun_by(request: Request, router: Router) -> RoutedTransaction:
     generic = request.generic
     assert generic.txn_number is not None, "checked with the generic arguments"
-    return RoutedTransaction(
-        router, request.body["lsid"], generic.txn_number, generic.read_concern
-    )
+    return RoutedTransaction(router, request.body["lsid"], generic.txn_number, generic.read_concern)
 
 
 class RoutedTransactions:
@@ -276,8 +276,7 @@ def unknown(request: Request) -> MongoError:
 def aborted(transaction: RoutedTransaction) -> MongoError:
     """Return the error for a transaction that was ended here."""
     return MongoError(
-        Code.NO_SUCH_TRANSACTION,
-        f"Transaction {transaction.number} has been aborted.",
+        Code.NO_SUCH_TRANSACTION, f"Transaction {transaction.number} has been aborted."
     )
 
 
@@ -291,9 +290,9 @@ async def abort_parts(transaction: RoutedTransaction) -> bool:
             return error.code == Code.NO_SUCH_TRANSACTION
         return True
 
-    return all(await asyncio.gather(
-        *(end(part) for part in transaction.parts.values() if part.begun)
-    ))
+    return all(
+        await asyncio.gather(*(end(part) for part in transaction.parts.values() if part.begun))
+    )
 
 
 def with_token(reply: Any, transaction: RoutedTransaction) -> Any:
@@ -302,9 +301,7 @@ def with_token(reply: Any, transaction: RoutedTransaction) -> Any:
     The shard that it names is the first one written to: who has only read may begin anew.
     """
     written = transaction.written
-    token: Document = {"recoveryToken": (
-        {"recoveryShardId": written[0].shard} if written else {}
-    )}
+    token: Document = {"recoveryToken": ({"recoveryShardId": written[0].shard} if written else {})}
     if type(reply) is dict:
         return reply | token
     elements = bson_codec.encode(token)[4:-1]

@@ -92,14 +92,14 @@ async def _insert(
         else:
             channel, routed = found.channel, found.routed
         command = {
-            "insert": name, "bypassDocumentValidation": True, "bypassEmptyTsReplacement": True,
+            "insert": name,
+            "bypassDocumentValidation": True,
+            "bypassEmptyTsReplacement": True,
             **passthrough.writing(),
             # So the insert is later than the deletion: change streams tell them in this order.
             "$clusterTime": {"clusterTime": router.clock.now},
         }
-        body = decoded(
-            await passthrough.send(channel, db, command, routed, [("documents", [raw])])
-        )
+        body = decoded(await passthrough.send(channel, db, command, routed, [("documents", [raw])]))
         for row in body.get("writeErrors", ()):
             error = error_of({**row, "ok": 0.0})
             error.extra.pop("index", None)
@@ -152,4 +152,3 @@ def _outside(error: MongoError) -> MongoError:
     """Return an error as a client sees it that has begun no transaction: without its labels."""
     plain = MongoError(error.code, error.message, extra=dict(error.extra))
     return plain if error.code == Code.DUPLICATE_KEY else plain.with_context(_CONVERTED)
-

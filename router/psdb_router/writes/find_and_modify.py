@@ -68,8 +68,10 @@ async def _run(request: Request, found: ChunkMap) -> Any:
     spec = body.get("query", {})
     shards = queries.shards_for(router, found, spec, body)
     upsert = bool(body.get("upsert")) and "update" in body and not body.get("remove")
-    named = not upsert or len(found.owners) == 1 or (
-        targeting.exact_key(found.pattern, spec, body.get("collation")) is not None
+    named = (
+        not upsert
+        or len(found.owners) == 1
+        or (targeting.exact_key(found.pattern, spec, body.get("collation")) is not None)
     )
     if len(shards) == 1 and named:
         reply = await router.forward_to(request, shards[0], found)
@@ -78,9 +80,7 @@ async def _run(request: Request, found: ChunkMap) -> Any:
         error = error_of(bson_codec.decode(reply[BODY_AT:]))
         if error.code != Code.WOULD_CHANGE_OWNING_SHARD or would_leave(error):
             return reply
-    done = await _run_on_one(
-        request, found, found.owners if upsert else shards, upsert=upsert
-    )
+    done = await _run_on_one(request, found, found.owners if upsert else shards, upsert=upsert)
     return without_times(done)
 
 
@@ -92,7 +92,8 @@ async def _run_on_one(
     passthrough = Passthrough.of(request)
     spec = body.get("query", {})
     wanted = {
-        "filter": spec, **{name: body.get(name) for name in ("sort", "collation", "hint", "let")},
+        "filter": spec,
+        **{name: body.get(name) for name in ("sort", "collation", "hint", "let")},
     }
     for _ in range(ATTEMPTS_MAX):
         look = Look(router, passthrough, request.db, request.target, found, wanted)

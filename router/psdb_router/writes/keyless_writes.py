@@ -53,8 +53,14 @@ class Look:
     """
 
     def __init__(
-        self, router: Router, passthrough: Passthrough, db: str, name: str, found: ChunkMap,
-        statement: Document, statement_id: int = 0,
+        self,
+        router: Router,
+        passthrough: Passthrough,
+        db: str,
+        name: str,
+        found: ChunkMap,
+        statement: Document,
+        statement_id: int = 0,
     ) -> None:
         self._router = router
         self._passthrough = passthrough
@@ -87,10 +93,12 @@ class Look:
 
         """
         channels = [await self._router.routing.shard(shard) for shard in shards]
-        parts = await asyncio.gather(*(
-            self._passthrough.run(channel, self._db, self._command, self.routed(shard))
-            for shard, channel in zip(shards, channels, strict=True)
-        ))
+        parts = await asyncio.gather(
+            *(
+                self._passthrough.run(channel, self._db, self._command, self.routed(shard))
+                for shard, channel in zip(shards, channels, strict=True)
+            )
+        )
         candidates: list[tuple[str, Document]] = []
         for shard, part in zip(shards, parts, strict=True):
             if part.get("executed"):
@@ -102,9 +110,7 @@ class Look:
         if self._statement.get("sort"):
             from psdb_query.sorting import compile_sort
 
-            context, env = context_of(
-                self._router, {"collation": self._statement.get("collation")}
-            )
+            context, env = context_of(self._router, {"collation": self._statement.get("collation")})
             sorter = compile_sort(self._statement["sort"], context)
             candidates.sort(key=lambda pair: sorter.key(pair[1], env))
         shard, document = candidates[0]
@@ -124,19 +130,23 @@ class Look:
         constants = update.get("c") or {}
         context, env = context_of(self._router, self._statement, self._passthrough.op)
         compiled = compile_update(
-            update["u"], context.binding(*constants), array_filters=update.get("arrayFilters"),
-            constants=update.get("c"), upsert_supplied=bool(update.get("upsertSupplied")),
+            update["u"],
+            context.binding(*constants),
+            array_filters=update.get("arrayFilters"),
+            constants=update.get("c"),
+            upsert_supplied=bool(update.get("upsertSupplied")),
         )
         new_id = self._router.world.random.object_id()
-        document = await self._evaluated(context, lambda: compiled.upsert(
-            self._statement["filter"], {**env, **constants}, lambda: new_id
-        ))
+        document = await self._evaluated(
+            context,
+            lambda: compiled.upsert(
+                self._statement["filter"], {**env, **constants}, lambda: new_id
+            ),
+        )
         shard = self._found.shard_of(self._found.pattern.key(document))
         return shard, self.routed(shard, document)
 
-    async def _evaluated(
-        self, context: CompileContext, work: Callable[[], Document]
-    ) -> Document:
+    async def _evaluated(self, context: CompileContext, work: Callable[[], Document]) -> Document:
         """Do work, away from the event loop if it may take long."""
         engine = context.javascript
         if not isinstance(engine, Scripts) or not engine.used:

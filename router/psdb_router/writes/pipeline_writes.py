@@ -30,14 +30,12 @@ async def out(ports: RouterPorts, target: OutTarget, batches: AsyncIterator[Batc
     router, db = ports.router, target.database
     found = await router.routing.find(db, target.collection, create=True)
     if isinstance(found, ChunkMap):
-        raise MongoError(
-            28769, f"namespace '{found.ns}' is sharded so it can't be used for $out"
-        )
+        raise MongoError(28769, f"namespace '{found.ns}' is sharded so it can't be used for $out")
     home = await router.routing.primary_target(db, create=True)
     name = f"{OUT_PREFIX}{router.world.random.uuid().hex()}"
-    listed = await home.channel.command(db, {
-        "listCollections": 1, "filter": {"name": target.collection},
-    })
+    listed = await home.channel.command(
+        db, {"listCollections": 1, "filter": {"name": target.collection}}
+    )
     old = next(iter(listed["cursor"]["firstBatch"]), None)
     await home.channel.command(db, {"create": name, **_options(target, old)})
     try:
@@ -127,7 +125,9 @@ async def merge_key(ports: RouterPorts, target: MergeTarget) -> MergeKey:
     for spec in await ports.indexes_of(db, name):
         unique = spec.get("unique") or spec["name"] == "_id_"
         if (
-            unique and sorted(spec["key"]) == sorted(on) and "partialFilterExpression" not in spec
+            unique
+            and sorted(spec["key"]) == sorted(on)
+            and "partialFilterExpression" not in spec
             and Collation.parse(spec.get("collation", SIMPLE)) == target.collation
         ):
             return MergeKey(on, bool(spec.get("sparse")))
@@ -175,7 +175,10 @@ async def _merge_part(
 def _update(statement: MergeStatement, collation: Document) -> Document:
     """Return a statement as an update command has it."""
     spec: Document = {
-        "q": statement.filter, "u": statement.update, "multi": False, "upsert": statement.upsert,
+        "q": statement.filter,
+        "u": statement.update,
+        "multi": False,
+        "upsert": statement.upsert,
         "collation": collation,
     }
     if statement.constants is not None:

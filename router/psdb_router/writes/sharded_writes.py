@@ -68,7 +68,12 @@ class WriteRun:
     """
 
     def __init__(
-        self, router: Router, passthrough: Passthrough, db: str, name: str, options: Document,
+        self,
+        router: Router,
+        passthrough: Passthrough,
+        db: str,
+        name: str,
+        options: Document,
         statement_ids: list[int] | None = None,
     ) -> None:
         self.router = router
@@ -190,9 +195,7 @@ class WriteRun:
             write.left = [piece for shard in now.owners for piece in now.pieces_of(shard)]
             write.of = now.row
 
-    def _upsert_shards(
-        self, found: ChunkMap, write: Write, ranges: list[Range]
-    ) -> list[str]:
+    def _upsert_shards(self, found: ChunkMap, write: Write, ranges: list[Range]) -> list[str]:
         """Return the one shard of a filter that names the whole key, else all that there are."""
         is_point = len(ranges) == 1 and ranges[0][1] == targeting.after_prefix(ranges[0][0])
         if is_point and not found.shards_of(ranges)[1:]:
@@ -216,7 +219,10 @@ class WriteRun:
         return write.index
 
     async def _batch(
-        self, found: ChunkMap | Target, shard: str, writes: list[Write],
+        self,
+        found: ChunkMap | Target,
+        shard: str,
+        writes: list[Write],
         routed: Routed | None = None,
     ) -> tuple[list[Write], MongoError | None]:
         """Send statements to a shard; return those that it found stale."""
@@ -228,9 +234,9 @@ class WriteRun:
             channel, routed = found.channel, found.routed
         raws = [w.raw if w.kind == "insert" else bson_codec.encode(w.document) for w in writes]
         command = self._command(kind, writes)
-        body = bson_codec.decode(await self.passthrough.send(
-            channel, self.db, command, routed, [(ARRAYS[kind], raws)],
-        ))
+        body = bson_codec.decode(
+            await self.passthrough.send(channel, self.db, command, routed, [(ARRAYS[kind], raws)])
+        )
         if body.get("ok") != 1.0:
             error = error_of(body)
             if self.router.routing.learn(error, self.ns):
@@ -267,9 +273,7 @@ class WriteRun:
                 stale_error = stale_error or error
             else:
                 self.result.errors.append((writes[at].index, error))
-        upserted: dict[int, Any] = {
-            row["index"]: row["_id"] for row in body.get("upserted", ())
-        }
+        upserted: dict[int, Any] = {row["index"]: row["_id"] for row in body.get("upserted", ())}
         self._count(writes, body, upserted)
         if self.ordered and failed:
             first = min(failed)
@@ -283,9 +287,7 @@ class WriteRun:
             self.result.concern_error = body["writeConcernError"]
         return stale, stale_error
 
-    def _count(
-        self, writes: list[Write], body: Document, upserted: dict[int, Any]
-    ) -> None:
+    def _count(self, writes: list[Write], body: Document, upserted: dict[int, Any]) -> None:
         result, n = self.result, int(body.get("n", 0))
         kind = writes[0].kind
         if kind == "insert":
@@ -331,8 +333,7 @@ class WriteRun:
 
         async def work() -> Result:
             run = WriteRun(
-                self.router, self.passthrough, self.db, self.name, self.options,
-                self.statement_ids,
+                self.router, self.passthrough, self.db, self.name, self.options, self.statement_ids
             )
             result = await run.all([replace(write, leaves=False)])
             for _index, error in result.errors:
@@ -352,7 +353,8 @@ class WriteRun:
         parts: dict[str, list[Piece] | None] = dict.fromkeys(shards)
         if write.left is not None:
             parts = {
-                shard: pieces for shard in found.owners
+                shard: pieces
+                for shard in found.owners
                 if (pieces := found.common(shard, write.left))
             }
         answers = await asyncio.gather(
@@ -376,11 +378,15 @@ class WriteRun:
         """Run one shard's part; return what was stale, in which case nothing was done."""
         ranges = None if part is None else [*_bounds(part), *write.former]
         command = self._command(write.kind, [write])
-        body = bson_codec.decode(await self.passthrough.send(
-            await self.router.routing.shard(shard), self.db, command,
-            found.routed(shard, ranges),
-            [(ARRAYS[write.kind], [bson_codec.encode(write.document)])],
-        ))
+        body = bson_codec.decode(
+            await self.passthrough.send(
+                await self.router.routing.shard(shard),
+                self.db,
+                command,
+                found.routed(shard, ranges),
+                [(ARRAYS[write.kind], [bson_codec.encode(write.document)])],
+            )
+        )
         problem = body if body.get("ok") != 1.0 else next(iter(body.get("writeErrors", ())), None)
         if problem is not None:
             error = error_of({**problem, "ok": 0.0})
@@ -400,10 +406,16 @@ class WriteRun:
         document = write.document
         for _ in range(ATTEMPTS_MAX):
             look = Look(
-                self.router, self.passthrough, self.db, self.name, found,
+                self.router,
+                self.passthrough,
+                self.db,
+                self.name,
+                found,
                 {
-                    "filter": document.get("q", {}), "sort": document.get("sort"),
-                    "collation": document.get("collation"), "hint": document.get("hint"),
+                    "filter": document.get("q", {}),
+                    "sort": document.get("sort"),
+                    "collation": document.get("collation"),
+                    "hint": document.get("hint"),
                     "let": self.options.get("let"),
                 },
                 self._statement_id(write),
@@ -419,17 +431,17 @@ class WriteRun:
                 )
             else:
                 return
-            statement = document if about is None else {
-                **document, "q": {"$and": [about, document.get("q", {})]},
-            }
+            statement = (
+                document
+                if about is None
+                else {**document, "q": {"$and": [about, document.get("q", {})]}}
+            )
             if await self._did(found, shard, Write(write.index, write.kind, statement), routed):
                 return
             # The document has changed meanwhile: look again.
         raise MongoError(Code.WRITE_CONFLICT, "the document to be written changes all the time")
 
-    async def _did(
-        self, found: ChunkMap, shard: str, write: Write, routed: Routed
-    ) -> bool:
+    async def _did(self, found: ChunkMap, shard: str, write: Write, routed: Routed) -> bool:
         """Send a statement about one document; False when it had no effect."""
         result = self.result
         before = result.matched + result.deleted + len(result.upserted)

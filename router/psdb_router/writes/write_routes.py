@@ -80,8 +80,12 @@ def _run_for(request: Request) -> WriteRun:
     kind = request.command.name
     passthrough = Passthrough.of(request)
     return WriteRun(
-        router_of(request), passthrough, request.db, request.target,
-        passthrough.own_fields(kind, ARRAYS[kind]), request.generic.stmt_ids,
+        router_of(request),
+        passthrough,
+        request.db,
+        request.target,
+        passthrough.own_fields(kind, ARRAYS[kind]),
+        request.generic.stmt_ids,
     )
 
 
@@ -128,7 +132,8 @@ def _only_shard(found: ChunkMap, writes: list[Write], body: Document) -> str | N
             collation = one.document.get("collation")
             key = (
                 targeting.exact_key(pattern, spec, collation or body.get("collation"))
-                if type(spec) is dict else None
+                if type(spec) is dict
+                else None
             )
         if key is None:
             return None
@@ -161,7 +166,8 @@ async def bulk_write(request: Request) -> Any:
     if len(targets) == len(found) and len({one.shard for one in targets}) <= 1:
         sources = [
             {"ns": f"{space[0]}.{space[1]}", **one.routed.document}
-            for space, one in zip(spaces, targets, strict=True) if one.routed is not None
+            for space, one in zip(spaces, targets, strict=True)
+            if one.routed is not None
         ]
         reply = await _as_it_is(request, targets, sources)
         if reply is None or not _has_stale_rows(reply):
@@ -261,26 +267,36 @@ def _write(kind: str, index: int, operation: Document) -> Write:
     if kind == "insert":
         document = operation.get("document")
         if type(document) is not dict:
-            raise MongoError(40414, "BSON field 'bulkWrite.ops.document' is missing but a required "
-                             "field")
+            raise MongoError(
+                40414, "BSON field 'bulkWrite.ops.document' is missing but a required field"
+            )
         return Write(index, kind, document, bson_codec.encode(document))
     statement: Document = {"q": operation.get("filter", {})}
     if kind == "update":
         statement["u"] = operation.get("updateMods", {})
-        names = {"constants": "c"} | {n: n for n in (
-            "multi", "upsert", "upsertSupplied", "arrayFilters", "hint", "collation", "sort",
-        )}
+        names = {"constants": "c"} | {
+            n: n
+            for n in (
+                "multi",
+                "upsert",
+                "upsertSupplied",
+                "arrayFilters",
+                "hint",
+                "collation",
+                "sort",
+            )
+        }
     else:
         statement["limit"] = 0 if operation.get("multi") else 1
         names = {n: n for n in ("hint", "collation")}
-    return Write(index, kind, statement | {
-        names[name]: value for name, value in operation.items() if name in names
-    })
+    return Write(
+        index,
+        kind,
+        statement | {names[name]: value for name, value in operation.items() if name in names},
+    )
 
 
-def _rows(
-    kind: str, writes: list[Write], result: Result, counts: dict[str, int]
-) -> list[Document]:
+def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]) -> list[Document]:
     """Make the rows of results of some operations, and count."""
     errors = dict(result.errors)
     upserted = {row["index"]: row["_id"] for row in result.upserted}
@@ -299,7 +315,10 @@ def _rows(
             rows.append({"ok": 1.0, "idx": one.index, "n": result.deleted})
         else:
             row: Document = {
-                "ok": 1.0, "idx": one.index, "n": result.matched, "nModified": result.modified,
+                "ok": 1.0,
+                "idx": one.index,
+                "n": result.matched,
+                "nModified": result.modified,
             }
             if one.index in upserted:
                 row |= {"n": 1, "upserted": {"_id": upserted[one.index]}}

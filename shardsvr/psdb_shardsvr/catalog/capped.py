@@ -31,9 +31,7 @@ def capped_options(args: Document) -> Document:
             )
         return {}
     if "size" not in args:
-        raise MongoError(
-            Code.INVALID_OPTIONS, "the 'size' field is required when 'capped' is true"
-        )
+        raise MongoError(Code.INVALID_OPTIONS, "the 'size' field is required when 'capped' is true")
     options: Document = {"capped": True, "size": args["size"]}
     return options | ({"max": _count(args["max"])} if "max" in args else {})
 

@@ -22,15 +22,31 @@ _NOT_ON_VIEWS: Final = ("expireAfterSeconds", "idIndex", "timeseries")
 _OF_VIEWS: Final = ("autoIndexId", "collation", "pipeline", "viewOn")
 """What is kept of the options of a view; others mean nothing there."""
 _NOT_ON_TIME_SERIES: Final = (
-    "autoIndexId", "capped", "changeStreamPreAndPostImages", "clusteredIndex", "idIndex", "max",
-    "pipeline", "size", "validationAction", "validationLevel", "validator", "viewOn",
+    "autoIndexId",
+    "capped",
+    "changeStreamPreAndPostImages",
+    "clusteredIndex",
+    "idIndex",
+    "max",
+    "pipeline",
+    "size",
+    "validationAction",
+    "validationLevel",
+    "validator",
+    "viewOn",
 )
 _AUTO_INDEX_NOTE: Final = (
     "The autoIndexId option is deprecated and will be removed in a future release"
 )
 _KEPT: Final = (
-    "autoIndexId", "indexOptionDefaults", "pipeline", "storageEngine", "validationAction",
-    "validationLevel", "validator", "viewOn",
+    "autoIndexId",
+    "indexOptionDefaults",
+    "pipeline",
+    "storageEngine",
+    "validationAction",
+    "validationLevel",
+    "validator",
+    "viewOn",
 )
 
 
@@ -124,10 +140,7 @@ def check_id_index(spec: Document, collation: Document | None) -> None:
     if spec.get("clustered"):
         raise other_clustered_index()
     if checked.get("collation") != collation:
-        raise MongoError(
-            Code.BAD_VALUE,
-            "'idIndex' must have the same collation as the collection",
-        )
+        raise MongoError(Code.BAD_VALUE, "'idIndex' must have the same collation as the collection")
 
 
 def other_clustered_index() -> MongoError:
@@ -142,7 +155,8 @@ def other_clustered_index() -> MongoError:
 def _meaningful(options: Document) -> Document:
     """Leave out what says no more than its absence does."""
     return {
-        name: value for name, value in options.items()
+        name: value
+        for name, value in options.items()
         if not (name in _EMPTY_MEANS_NONE and value == {})
         and not (name == "collation" and value.get("locale") == "simple")
     }
@@ -159,14 +173,10 @@ def same_options(existing: Document, options: Document) -> bool:
 def _check_together(args: Document) -> None:
     if "viewOn" in args:
         if args.get("clusteredIndex"):
-            raise MongoError(
-                6026500, "The 'clusteredIndex' option is not supported with views"
-            )
+            raise MongoError(6026500, "The 'clusteredIndex' option is not supported with views")
         _refuse_given(args, _NOT_ON_VIEWS, "option not supported on a view: {}")
     elif "pipeline" in args:
-        raise MongoError(
-            Code.INVALID_OPTIONS, "'pipeline' requires 'viewOn' to also be specified"
-        )
+        raise MongoError(Code.INVALID_OPTIONS, "'pipeline' requires 'viewOn' to also be specified")
     if "timeseries" in args:
         _refuse_given(args, _NOT_ON_TIME_SERIES, "'timeseries' is not allowed with '{}'")
     if not args.get("autoIndexId", True) and "viewOn" not in args:
@@ -254,9 +264,7 @@ def clustered_index(args: Document) -> Document:
             "The clusteredIndex option is only supported for key: {_id: 1}",
         )
     if not spec["unique"]:
-        raise MongoError(
-            5979700, "The clusteredIndex option requires unique: true to be specified"
-        )
+        raise MongoError(5979700, "The clusteredIndex option requires unique: true to be specified")
     if spec.get("v", 2) != 2:
         raise MongoError(
             5979704,
@@ -280,11 +288,22 @@ def images_wanted(request: Request) -> bool:
 
 _MIXED: Final = "timeseriesBucketsMayHaveMixedSchemaData"
 _NOT_CHANGED_ON_VIEWS: Final = (
-    "index", "cappedSize", "cappedMax", "changeStreamPreAndPostImages", "expireAfterSeconds",
-    "timeseries", _MIXED, "validationAction", "validationLevel", "validator",
+    "index",
+    "cappedSize",
+    "cappedMax",
+    "changeStreamPreAndPostImages",
+    "expireAfterSeconds",
+    "timeseries",
+    _MIXED,
+    "validationAction",
+    "validationLevel",
+    "validator",
 )
 _NOT_CHANGED_ON_TIME_SERIES: Final = (
-    "changeStreamPreAndPostImages", "validationAction", "validationLevel", "validator",
+    "changeStreamPreAndPostImages",
+    "validationAction",
+    "validationLevel",
+    "validator",
 )
 
 
@@ -299,7 +318,8 @@ def check_change(request: Request, collection: Collection) -> None:
     _refuse_given(args, ("viewOn", "pipeline"), "option only supported on a view: {}")
     if collection.is_timeseries:
         _refuse_given(
-            args, _NOT_CHANGED_ON_TIME_SERIES,
+            args,
+            _NOT_CHANGED_ON_TIME_SERIES,
             "option not supported on a time-series collection: {}",
         )
     else:
@@ -314,8 +334,16 @@ def check_change(request: Request, collection: Collection) -> None:
 
 
 ASKED: Final = (
-    "validator", "validationLevel", "validationAction", "viewOn", "pipeline", "timeseries",
-    "expireAfterSeconds", "changeStreamPreAndPostImages", "cappedSize", "cappedMax",
+    "validator",
+    "validationLevel",
+    "validationAction",
+    "viewOn",
+    "pipeline",
+    "timeseries",
+    "expireAfterSeconds",
+    "changeStreamPreAndPostImages",
+    "cappedSize",
+    "cappedMax",
 )
 """The fields of `collMod` that are about the collection, in the order of MongoDB's oplog."""
 
@@ -326,7 +354,8 @@ def changed_options(request: Request, collection: Collection) -> Document:
     options = dict(resized_options(collection.options, args) or collection.options)
     if "validator" in args:
         options |= {"validationLevel": "strict", "validationAction": "error"} | {
-            name: options[name] for name in ("validationLevel", "validationAction")
+            name: options[name]
+            for name in ("validationLevel", "validationAction")
             if name in options
         }
     for name in ("pipeline", "validationAction", "validationLevel", "validator", "viewOn"):

@@ -64,9 +64,12 @@ def check_uuid(request: Request, db: str, name: str, uuid: Any = None) -> None:
         return
     actual = next((c.name for c in engine.collections(db) if bytes(c.uuid) == bytes(wanted)), None)
     raise MongoError(
-        Code.COLLECTION_UUID_MISMATCH, "Collection UUID does not match that specified",
+        Code.COLLECTION_UUID_MISMATCH,
+        "Collection UUID does not match that specified",
         extra={
-            "db": db, "collectionUUID": wanted, "expectedCollection": name,
+            "db": db,
+            "collectionUUID": wanted,
+            "expectedCollection": name,
             "actualCollection": actual,
         },
     )
@@ -102,8 +105,7 @@ def existing_collection(request: Request) -> Collection:
 def not_on_view(collection: Collection) -> MongoError:
     """Return the error for a command that does not work on views."""
     return MongoError(
-        Code.COMMAND_NOT_SUPPORTED_ON_VIEW,
-        f"Namespace {collection.ns} is a view, not a collection",
+        Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"Namespace {collection.ns} is a view, not a collection"
     )
 
 
@@ -117,8 +119,7 @@ def dropped(collection: Collection) -> MongoError:
 def not_the_views(view: Collection) -> MongoError:
     """Return the error for a pipeline whose collation is not that of a view it reads."""
     return MongoError(
-        Code.OPTION_NOT_SUPPORTED_ON_VIEW,
-        f"Cannot override a view's default collation: {view.ns}",
+        Code.OPTION_NOT_SUPPORTED_ON_VIEW, f"Cannot override a view's default collation: {view.ns}"
     )
 
 

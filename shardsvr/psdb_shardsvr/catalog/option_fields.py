@@ -109,12 +109,18 @@ CREATE: Final = (
     Field("flags", "int"),
 )
 COLL_MOD: Final = (
-    Field("index", struct(
-        Field("name", "string"), Field("keyPattern", "object"),
-        Field("expireAfterSeconds", "int"), Field("hidden", "safe bool"),
-        Field("prepareUnique", "safe bool"), Field("unique", "safe bool"),
-        Field("forceNonUnique", "safe bool"),
-    )),
+    Field(
+        "index",
+        struct(
+            Field("name", "string"),
+            Field("keyPattern", "object"),
+            Field("expireAfterSeconds", "int"),
+            Field("hidden", "safe bool"),
+            Field("prepareUnique", "safe bool"),
+            Field("unique", "safe bool"),
+            Field("forceNonUnique", "safe bool"),
+        ),
+    ),
     Field("dryRun", "safe bool"),
     *_VALIDATION,
     Field("viewOn", "string"),

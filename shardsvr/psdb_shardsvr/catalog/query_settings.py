@@ -39,7 +39,6 @@ NEVER_REJECTED: Final = frozenset(
 """Stages with which an administrator looks for the queries to be rejected."""
 
 
-
 def namespace_of(db: str, hint: Document) -> str:
     """Return the collection that an entry of `indexHints` is about."""
     ns = hint["ns"]
@@ -69,9 +68,7 @@ def apply_query_settings(request: Request, *, explain: bool = False) -> None:
         return
     settings = row["settings"]
     if settings.get("reject") and not explain:
-        raise MongoError(
-            Code.QUERY_REJECTED_BY_SETTINGS, "Query rejected by admin query settings"
-        )
+        raise MongoError(Code.QUERY_REJECTED_BY_SETTINGS, "Query rejected by admin query settings")
     if request.args.get("min") or request.args.get("max"):
         return  # they are bounds in the index that the hint names
     indexes = {

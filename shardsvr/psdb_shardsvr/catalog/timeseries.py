@@ -38,8 +38,8 @@ def _check_names(options: Document) -> None:
     for name, value in options.items():
         if "\0" in value:
             raise MongoError(
-                Code.BAD_VALUE, "The 'timeField' or the 'metaField' cannot contain embedded null "
-                "bytes",
+                Code.BAD_VALUE,
+                "The 'timeField' or the 'metaField' cannot contain embedded null bytes",
             )
         if "." in value:
             raise _refused(f"'{name}' must be a top-level field and not contain a '.'")
@@ -90,8 +90,7 @@ def check_measurement(collection: Collection, document: Document) -> None:
     name = collection.options["timeseries"]["timeField"]
     if type(document.get(name)) is not DatetimeMS:
         raise MongoError(
-            Code.BAD_VALUE,
-            f"'{name}' must be present and contain a valid BSON UTC datetime value",
+            Code.BAD_VALUE, f"'{name}' must be present and contain a valid BSON UTC datetime value"
         )
 
 
@@ -180,8 +179,10 @@ def _check_measured(spec: Document, name: str, kind: Any, time_field: str) -> No
     if name.endswith("$**"):
         raise MongoError(7246201, "Index Key can contain only one wildcard index field")
     if type(kind) is str and (name == time_field or kind != "2dsphere"):
-        which, also = ("the time field", "") if name == time_field else (
-            "measurement fields", ", or '2dsphere'"
+        which, also = (
+            ("the time field", "")
+            if name == time_field
+            else ("measurement fields", ", or '2dsphere'")
         )
         raise MongoError(
             Code.CANNOT_CREATE_INDEX,
@@ -199,9 +200,7 @@ def first_index(options: Document) -> Document | None:
     if not meta or meta.startswith("$"):  # no index has such a field
         return None
     time_field = options["timeseries"]["timeField"]
-    return {
-        "v": 2, "key": {meta: 1, time_field: 1}, "name": f"{meta}_1_{time_field}_1",
-    }
+    return {"v": 2, "key": {meta: 1, time_field: 1}, "name": f"{meta}_1_{time_field}_1"}
 
 
 def describe(collection: Collection) -> Document:

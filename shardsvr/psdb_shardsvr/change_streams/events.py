@@ -49,14 +49,33 @@ class Change:
     """
 
     __slots__ = (
-        "_entry", "_raw", "collection", "data", "db", "details", "effect", "ends",
-        "is_expanded", "key", "kind", "time", "uuid",
+        "_entry",
+        "_raw",
+        "collection",
+        "data",
+        "db",
+        "details",
+        "effect",
+        "ends",
+        "is_expanded",
+        "key",
+        "kind",
+        "time",
+        "uuid",
     )
 
     def __init__(
-        self, entry: LogEntry, effect: Effect, place: int, kind: str, *,
-        details: Document | None = None, ends: tuple[str, ...] = (), is_expanded: bool = False,
-        key: Document | None = None, uuid: bytes | None = None,
+        self,
+        entry: LogEntry,
+        effect: Effect,
+        place: int,
+        kind: str,
+        *,
+        details: Document | None = None,
+        ends: tuple[str, ...] = (),
+        is_expanded: bool = False,
+        key: Document | None = None,
+        uuid: bytes | None = None,
     ) -> None:
         self.kind = kind
         self.time = number_of(entry.commit_time)
@@ -148,7 +167,8 @@ class Change:
         """Return the event that follows it in a stream that ends with it."""
         return {
             "_id": resume_tokens.document(resume_tokens.invalidate_token(self.data)),
-            "operationType": "invalidate", "clusterTime": self._entry.time,
+            "operationType": "invalidate",
+            "clusterTime": self._entry.time,
             "wallTime": DatetimeMS(self._entry.wall),
         }
 
@@ -182,7 +202,8 @@ def changes_of(entry: LogEntry) -> list[Change]:
         if effect.by in _MOVES or effect.ns.partition(".")[0] in _INTERNAL:
             continue
         change = (
-            _of_catalog(entry, effects, at, place) if effect.op == "c"
+            _of_catalog(entry, effects, at, place)
+            if effect.op == "c"
             else _of_document(entry, effect, place)
         )
         if change is not None:
@@ -221,9 +242,7 @@ def _of_shard_key(entry: LogEntry, effect: Effect, place: int) -> Change:
     if "reshardUUID" in details:
         kind = "reshardCollection"
     about = Effect("c", told["_id"], bytes(told["uuid"]), effect.body)
-    return Change(
-        entry, about, place, kind, details=details, is_expanded=True, uuid=about.uuid
-    )
+    return Change(entry, about, place, kind, details=details, is_expanded=True, uuid=about.uuid)
 
 
 _KINDS: Final = {"d": "delete", "i": "insert", "u": "update"}
@@ -248,9 +267,7 @@ def _created(
     if "idIndex" in change:
         details["idIndex"] = change["idIndex"]
     uuid = None if kind == "view" else effects[at].uuid
-    return Change(
-        entry, effects[at], place, "create", details=details, is_expanded=True, uuid=uuid
-    )
+    return Change(entry, effects[at], place, "create", details=details, is_expanded=True, uuid=uuid)
 
 
 def _dropped(
@@ -261,7 +278,12 @@ def _dropped(
         return None
     is_view = bool(change.get("view"))
     return Change(
-        entry, effects[at], place, "drop", ends=(effects[at].ns,), is_expanded=is_view,
+        entry,
+        effects[at],
+        place,
+        "drop",
+        ends=(effects[at].ns,),
+        is_expanded=is_view,
         uuid=None if is_view else effects[at].uuid,
     )
 
@@ -291,8 +313,13 @@ def _indexed(
     entry: LogEntry, effects: list[Effect], at: int, place: int, change: Document
 ) -> Change:
     return Change(
-        entry, effects[at], place, "createIndexes", details={"indexes": [change["spec"]]},
-        is_expanded=True, uuid=effects[at].uuid,
+        entry,
+        effects[at],
+        place,
+        "createIndexes",
+        details={"indexes": [change["spec"]]},
+        is_expanded=True,
+        uuid=effects[at].uuid,
     )
 
 
@@ -301,7 +328,12 @@ def _index_dropped(
 ) -> Change:
     spec = change.get("spec", {"name": change["index"]})  # earlier logs have the name only
     return Change(
-        entry, effects[at], place, "dropIndexes", details={"indexes": [spec]}, is_expanded=True,
+        entry,
+        effects[at],
+        place,
+        "dropIndexes",
+        details={"indexes": [spec]},
+        is_expanded=True,
         uuid=effects[at].uuid,
     )
 
@@ -329,9 +361,7 @@ def _modified(
         state["collectionOptions"] |= _shown_options(before)
         details = _changed_options(before, change["options"]) if asked is None else dict(asked)
     details["stateBeforeChange"] = state
-    return Change(
-        entry, effects[at], place, "modify", details=details, is_expanded=True, uuid=uuid
-    )
+    return Change(entry, effects[at], place, "modify", details=details, is_expanded=True, uuid=uuid)
 
 
 _TOLD_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
@@ -361,7 +391,8 @@ _SWITCHED_OFF: Final[Document] = {"changeStreamPreAndPostImages": {"enabled": Fa
 def _changed(before: Document, after: Document) -> Document:
     """Return the new values of what is another one; of what is gone, what stands for that."""
     changed = {
-        name: value for name, value in after.items()
+        name: value
+        for name, value in after.items()
         if name not in before or not order.identical(before[name], value)
     }
     gone = {name: _SWITCHED_OFF.get(name, False) for name in before if name not in after}
@@ -370,6 +401,11 @@ def _changed(before: Document, after: Document) -> Document:
 
 _Make = Callable[[LogEntry, list[Effect], int, int, Document], Change | None]
 _CATALOG: Final[dict[str, _Make]] = {
-    "collMod": _modified, "create": _created, "createIndexes": _indexed, "drop": _dropped,
-    "dropDatabase": _database_dropped, "dropIndexes": _index_dropped, "renameCollection": _renamed,
+    "collMod": _modified,
+    "create": _created,
+    "createIndexes": _indexed,
+    "drop": _dropped,
+    "dropDatabase": _database_dropped,
+    "dropIndexes": _index_dropped,
+    "renameCollection": _renamed,
 }

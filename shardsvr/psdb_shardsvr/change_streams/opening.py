@@ -45,8 +45,7 @@ async def open_stream(request: Request, name: str | None, size: int) -> RawReply
         is_part = bool(args.get("fromRouter"))
         start = await begin(member, op, pipeline.wanted, is_part=is_part)
         source = ChangeStreamSource(
-            member, pipeline, ports, member.env(args.get("let")), start,
-            is_part=is_part,
+            member, pipeline, ports, member.env(args.get("let")), start, is_part=is_part
         )
         cursor = Cursor(0, op.ns, source, request.generic.lsid)
         batch = await cursor.batch(op, size) if size else []
@@ -80,9 +79,11 @@ async def stream_reply(
     if cursor.exhausted:
         cursor_id = 0
         await node.cursors.end(cursor)
-    return RawReply(cursor_elements(
-        cursor_id, cursor.ns, batch, batch_name, resume_token=token, invalidated=not cursor_id
-    ))
+    return RawReply(
+        cursor_elements(
+            cursor_id, cursor.ns, batch, batch_name, resume_token=token, invalidated=not cursor_id
+        )
+    )
 
 
 def stream_error(error: MongoError, where: str) -> MongoError:

@@ -51,7 +51,13 @@ class ChangeStreamSource:
     """
 
     def __init__(
-        self, member: Member, pipeline: EventPipeline, ports: Ports, env: Env, start: Start, *,
+        self,
+        member: Member,
+        pipeline: EventPipeline,
+        ports: Ports,
+        env: Env,
+        start: Start,
+        *,
         is_part: bool,
     ) -> None:
         """Begin. A router merges it with those of other shards where it `is_part` of a stream."""
@@ -154,8 +160,11 @@ class ChangeStreamSource:
 
     async def _give(self, changes: list[Change], end: Document | None) -> None:
         wanted, pipeline = self._wanted, self._pipeline
-        if pipeline.passes and end is None and not wanted.expanded and (
-            wanted.full_document == "default" and wanted.before_change == "off"
+        if (
+            pipeline.passes
+            and end is None
+            and not wanted.expanded
+            and (wanted.full_document == "default" and wanted.before_change == "off")
         ):
             self._ready.extend([(change.data, change.raw) for change in changes])
             return
@@ -203,7 +212,10 @@ class ChangeStreamSource:
             return False
         feed = self._feed
         if await feed.wait(
-            op, self._wanted.scope, self._at, milliseconds / 1000,
+            op,
+            self._wanted.scope,
+            self._at,
+            milliseconds / 1000,
             marks=self._is_part or bool(self._undecided),
         ):
             op.check()
@@ -233,9 +245,7 @@ def feed_of(member: Member) -> Feed:
     return feed
 
 
-async def begin(
-    member: Member, op: Operation, wanted: ChangeStream, *, is_part: bool
-) -> Start:
+async def begin(member: Member, op: Operation, wanted: ChangeStream, *, is_part: bool) -> Start:
     """Find where a stream begins.
 
     One that begins now waits for what is prepared: whoever reads the collection next, and has not
@@ -280,4 +290,3 @@ def resume_position(source: Any, pending: list[bytes], batch: list[bytes]) -> st
         token: str = bson_codec.decode(batch[-1])["_id"]["_data"]
         return token
     return source.resume_token
-

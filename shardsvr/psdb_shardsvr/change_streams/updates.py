@@ -21,7 +21,8 @@ def describe(delta: Document, *, expanded: bool) -> Document:
     found = _Description()
     found.of_object(delta, ())
     shown: Document = {
-        "updatedFields": found.updated, "removedFields": found.removed,
+        "updatedFields": found.updated,
+        "removedFields": found.removed,
         "truncatedArrays": found.truncated,
     }
     if expanded:
@@ -71,4 +72,3 @@ class _Description:
             self.updated[self._named((*path, int(position)))] = value
         for position, below in inner.items():
             self._of_inner(below, (*path, int(position)))
-

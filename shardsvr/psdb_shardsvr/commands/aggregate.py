@@ -132,7 +132,12 @@ FIELDS: Final = (
 
 COMMANDS = (
     Command(
-        "aggregate", aggregate, FIELDS, read_concern=True, write_concern=True, api_v1=True,
+        "aggregate",
+        aggregate,
+        FIELDS,
+        read_concern=True,
+        write_concern=True,
+        api_v1=True,
         secondary_ok=False,
         help="Run an aggregation pipeline.",
     ),

@@ -98,9 +98,7 @@ def _located(request: Request, operation: Document) -> Document:
         return operation
     collection = member_of(request).engine.catalog.by_uuid.get(bytes(uuid))
     if collection is None:
-        raise MongoError(
-            Code.UNKNOWN_ERROR, "applyOps had one or more errors applying ops"
-        )
+        raise MongoError(Code.UNKNOWN_ERROR, "applyOps had one or more errors applying ops")
     return {**operation, "ns": collection.ns}
 
 
@@ -167,10 +165,15 @@ async def _put(
     request: Request, ns: str, query: Document, change: Document, *, upsert: bool = True
 ) -> int:
     db, _, name = ns.partition(".")
-    reply = await _run(request, db, {
-        "update": name, "updates": [{"q": query, "u": change, "upsert": upsert}],
-        "bypassDocumentValidation": True,
-    })
+    reply = await _run(
+        request,
+        db,
+        {
+            "update": name,
+            "updates": [{"q": query, "u": change, "upsert": upsert}],
+            "bypassDocumentValidation": True,
+        },
+    )
     return int(reply["n"])
 
 
@@ -252,21 +255,34 @@ _COMMANDS: Final[dict[str, tuple[tuple[str, ...], tuple[int, ...]]]] = {
 }
 """What an operation has that its command has not, and errors by which it was done before."""
 _NOT_HERE: Final = (
-    "abortIndexBuild", "abortTransaction", "commitIndexBuild", "commitTransaction",
-    "createIndexes", "startIndexBuild",
+    "abortIndexBuild",
+    "abortTransaction",
+    "commitIndexBuild",
+    "commitTransaction",
+    "createIndexes",
+    "startIndexBuild",
 )
 _APPLY: Final[dict[str, Callable[[Request, Document], Any]]] = {
-    "c": _command, "d": _delete, "i": _insert, "u": _update,
+    "c": _command,
+    "d": _delete,
+    "i": _insert,
+    "u": _update,
 }
 
 COMMANDS = (
     Command(
-        "applyOps", apply_ops,
+        "applyOps",
+        apply_ops,
         (
-            Field("allowAtomic", "bool"), Field("alwaysUpsert", "bool"),
-            Field("oplogApplicationMode", "string"), Field("preCondition", "array"),
+            Field("allowAtomic", "bool"),
+            Field("alwaysUpsert", "bool"),
+            Field("oplogApplicationMode", "string"),
+            Field("preCondition", "array"),
         ),
-        strict=False, writes=True, write_concern=True, passes_lock=True,
+        strict=False,
+        writes=True,
+        write_concern=True,
+        passes_lock=True,
         help="Carry out operations of an oplog.",
     ),
 )

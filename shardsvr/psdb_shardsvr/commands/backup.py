@@ -51,12 +51,13 @@ async def end(request: Request) -> Reply:
 
 COMMANDS = (
     Command("_psdbBackupBegin", begin, admin_only=True, help="Internal: begin a backup."),
+    Command("_psdbBackupEnd", end, target="int", admin_only=True, help="Internal: end a backup."),
     Command(
-        "_psdbBackupEnd", end, target="int", admin_only=True, help="Internal: end a backup.",
-    ),
-    Command(
-        "_psdbBackupRead", read,
+        "_psdbBackupRead",
+        read,
         (Field("file", "count", required=True), Field("offset", "count", required=True)),
-        target="int", admin_only=True, help="Internal: a piece of a backup.",
+        target="int",
+        admin_only=True,
+        help="Internal: a piece of a backup.",
     ),
 )

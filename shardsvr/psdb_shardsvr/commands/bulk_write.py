@@ -188,8 +188,12 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     request, name = bulk.on(operations[0]["insert"])
     args = bulk.request.args
     run = InsertRun(
-        request, name, bulk.writer, ordered=args.get("ordered", True),
-        validate=not args.get("bypassDocumentValidation", False), first=first,
+        request,
+        name,
+        bulk.writer,
+        ordered=args.get("ordered", True),
+        validate=not args.get("bypassDocumentValidation", False),
+        first=first,
     )
     documents = [operation["document"] for operation in operations]
     places = slice(first, first + len(operations))
@@ -202,7 +206,8 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     bulk.counts["nInserted"] += run.count
     errors = dict(run.errors)
     bulk.rows += [
-        _failed(bulk, first + at, errors[at]) if at in errors
+        _failed(bulk, first + at, errors[at])
+        if at in errors
         else {"ok": 1.0, "idx": first + at, "n": 1}
         for at in (errors if args.get("errorsOnly", False) else range(run.done))
     ]
@@ -214,7 +219,13 @@ async def _update(bulk: _Bulk, index: int, operation: Document) -> Document:
     statement = {"q": operation["filter"], "u": operation["updateMods"]} | {
         name: operation[name]
         for name in (
-            "multi", "upsert", "upsertSupplied", "arrayFilters", "hint", "collation", "sort",
+            "multi",
+            "upsert",
+            "upsertSupplied",
+            "arrayFilters",
+            "hint",
+            "collation",
+            "sort",
         )
         if name in operation
     }
@@ -271,7 +282,8 @@ async def _once(rows: list[bytes]) -> Any:
 
 COMMANDS = (
     Command(
-        "bulkWrite", bulk_write,
+        "bulkWrite",
+        bulk_write,
         (
             Field("ops", "objects", required=True),
             Field("nsInfo", "objects", required=True),
@@ -282,7 +294,11 @@ COMMANDS = (
             Field("cursor", "object"),
             Field("let", "object"),
         ),
-        admin_only=True, writes=True, write_concern=True, api_v1=True, retryable=True,
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
         help="Insert, update and delete over several collections.",
     ),
 )

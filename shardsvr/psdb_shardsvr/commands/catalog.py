@@ -63,9 +63,7 @@ async def create(request: Request) -> Reply:
         if existing is not None:
             if same_options(existing.options, options):
                 return notes(request.args)
-            raise MongoError(
-                Code.NAMESPACE_EXISTS, f"Collection {existing.ns} already exists."
-            )
+            raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {existing.ns} already exists.")
         check_database_case(member, request.db)
         try:
             await create_collection(member, request.db, name, options)
@@ -86,7 +84,10 @@ def _check_view(request: Request, options: Document) -> None:
     pipeline = options.setdefault("pipeline", [])
     member = member_of(request)
     compile_pipeline(
-        pipeline, member.context(scripts=True), database=request.db, collection=options["viewOn"],
+        pipeline,
+        member.context(scripts=True),
+        database=request.db,
+        collection=options["viewOn"],
         place="view",
     )
     _check_reads(request, options, 1)
@@ -171,8 +172,7 @@ def _split(ns: str, which: str) -> tuple[str, str]:
     db, dot, name = ns.partition(".")
     if name.startswith("system."):
         raise MongoError(
-            Code.ILLEGAL_OPERATION,
-            f"renaming system collections, or to one, is not allowed: {ns}",
+            Code.ILLEGAL_OPERATION, f"renaming system collections, or to one, is not allowed: {ns}"
         )
     if not dot or not db or not name or "\0" in ns or name.startswith("."):
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid {which} namespace: {ns}")
@@ -209,18 +209,12 @@ async def rename_collection(request: Request) -> Reply:
             Code.NAMESPACE_NOT_FOUND, f"Source collection {source_db}.{source_name} does not exist"
         )
     if collection.is_view:
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}"
-        )
+        raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}")
     by_out = collection.name.startswith(OUT_PREFIX)
     if collection.is_timeseries and not by_out:
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}"
-        )
+        raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}")
     if (source_db, source_name) == (to_db, to_name):
-        raise MongoError(
-            Code.ILLEGAL_OPERATION, "Can't rename a collection to itself"
-        )
+        raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
     target = member.engine.collection(to_db, to_name)
     in_the_way = target is not None and (
         target.is_view or (target.is_timeseries and not by_out) or not drop_target
@@ -228,15 +222,16 @@ async def rename_collection(request: Request) -> Reply:
     if in_the_way:
         raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
     check_database_case(member, to_db)
-    change = member.engine.rename_collection(
-        collection, to_db, to_name, drop_target=drop_target
-    )
+    change = member.engine.rename_collection(collection, to_db, to_name, drop_target=drop_target)
     await member.catalog(change, request.op)
     source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
-    await member.cursors.fail(source, MongoError(
-        Code.QUERY_PLAN_KILLED,
-        f"collection renamed from '{source}' to '{request.args['to']}'. UUID {uuid}",
-    ))
+    await member.cursors.fail(
+        source,
+        MongoError(
+            Code.QUERY_PLAN_KILLED,
+            f"collection renamed from '{source}' to '{request.args['to']}'. UUID {uuid}",
+        ),
+    )
     if target is not None:
         await member.cursors.fail(target.ns, dropped(target))
     return {}
@@ -259,9 +254,7 @@ async def coll_mod(request: Request) -> Reply:
     check_change(request, collection)
     check_validator(request)
     if args.get("dryRun") and not args.get("index", {}).get("unique"):
-        raise MongoError(
-            Code.INVALID_OPTIONS, "dry run mode requires an valid index modification."
-        )
+        raise MongoError(Code.INVALID_OPTIONS, "dry run mode requires an valid index modification.")
     reply: Document = {}
     if "index" in args:
         reply |= await modify_index(request, collection, args["index"])
@@ -282,14 +275,10 @@ async def coll_mod(request: Request) -> Reply:
 def describe_collection(collection: Collection, *, name_only: bool) -> Document:
     """Return a collection's row of `listCollections`."""
     kind = "timeseries" if collection.is_timeseries else "collection"
-    row: Document = {
-        "name": collection.name, "type": "view" if collection.is_view else kind,
-    }
+    row: Document = {"name": collection.name, "type": "view" if collection.is_view else kind}
     if name_only:
         return row
-    row["options"] = {
-        key: value for key, value in collection.options.items() if key != "uuid"
-    }
+    row["options"] = {key: value for key, value in collection.options.items() if key != "uuid"}
     row["info"] = {"readOnly": collection.is_view}
     if not collection.is_view and not collection.is_timeseries:
         row["info"]["uuid"] = collection.uuid
@@ -313,10 +302,14 @@ async def list_collections(request: Request) -> Reply:
     ]
     rows += [timeseries.describe(collection) for collection in found if collection.is_timeseries]
     if any(collection.is_view or collection.is_timeseries for collection in found):
-        rows.append({
-            "name": "system.views", "type": "collection", "options": {},
-            "info": {"readOnly": False},
-        })
+        rows.append(
+            {
+                "name": "system.views",
+                "type": "collection",
+                "options": {},
+                "info": {"readOnly": False},
+            }
+        )
     if name_only:
         rows = [{"name": row["name"], "type": row["type"]} for row in rows]
     rows = [row for row in rows if chosen.matches(row, env)]
@@ -364,9 +357,7 @@ async def list_databases(request: Request) -> Reply:
     if args.get("nameOnly"):
         return {"databases": rows}
     total = sum(row["sizeOnDisk"] for row in rows)
-    return {
-        "databases": rows, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20),
-    }
+    return {"databases": rows, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20)}
 
 
 def _flag_or_uuid(value: Any, path: str) -> Any:
@@ -396,36 +387,65 @@ _LIST_FIELDS: Final = (
 
 COMMANDS = (
     Command(
-        "collMod", coll_mod, COLL_MOD,
-        writes=True, write_concern=True, api_v1=True, help="Change options of a collection.",
+        "collMod",
+        coll_mod,
+        COLL_MOD,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Change options of a collection.",
     ),
     Command(
-        "create", create, CREATE, writes=True, write_concern=True, api_v1=True,
+        "create",
+        create,
+        CREATE,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
         help="Create a collection or a view.",
     ),
     Command(
-        "drop", drop, (Field("collectionUUID", "uuid"),), writes=True, write_concern=True,
-        api_v1=True, help="Drop a collection.",
+        "drop",
+        drop,
+        (Field("collectionUUID", "uuid"),),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Drop a collection.",
     ),
     Command(
-        "dropDatabase", drop_database, target="int", writes=True, write_concern=True, api_v1=True,
+        "dropDatabase",
+        drop_database,
+        target="int",
+        writes=True,
+        write_concern=True,
+        api_v1=True,
         help="Drop a database.",
     ),
     Command(
-        "listCollections", list_collections, _LIST_FIELDS, api_v1=True, secondary_ok=False,
+        "listCollections",
+        list_collections,
+        _LIST_FIELDS,
+        api_v1=True,
+        secondary_ok=False,
         help="List a database's collections.",
     ),
     Command(
-        "listDatabases", list_databases,
+        "listDatabases",
+        list_databases,
         (
             Field("filter", "object"),
             Field("nameOnly", "safe bool"),
             Field("authorizedDatabases", "bool"),
         ),
-        admin_only=True, api_v1=True, secondary_ok=False, help="List databases.",
+        admin_only=True,
+        api_v1=True,
+        secondary_ok=False,
+        help="List databases.",
     ),
     Command(
-        "renameCollection", rename_collection,
+        "renameCollection",
+        rename_collection,
         (
             Field("to", "string", required=True),
             Field("dropTarget", _flag_or_uuid, takes_null=True),
@@ -433,6 +453,9 @@ COMMANDS = (
             Field("collectionUUID", "uuid"),
         ),
         target="string",
-        admin_only=True, writes=True, write_concern=True, help="Rename a collection.",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Rename a collection.",
     ),
 )

@@ -30,9 +30,7 @@ class ClusterParameter(NamedTuple):
     read: Callable[[Document], Document]
 
 
-def _one_field(
-    name: str, kind: str, default: Any, make: Callable[[Any], Any]
-) -> ClusterParameter:
+def _one_field(name: str, kind: str, default: Any, make: Callable[[Any], Any]) -> ClusterParameter:
     """Return the row of a parameter with one field, which has its default when it is left out."""
     fields = FieldSet(_OWNER, (Field(name, kind),))
 
@@ -68,9 +66,7 @@ def _read_images(value: Document) -> Document:
         return value
     whole = taken(seconds, "expireAfterSeconds")
     if whole <= 0:
-        raise MongoError(
-            Code.BAD_VALUE, "Numeric value of 'expireAfterSeconds' should be positive"
-        )
+        raise MongoError(Code.BAD_VALUE, "Numeric value of 'expireAfterSeconds' should be positive")
     return {"preAndPostImages": {"expireAfterSeconds": Int64(whole)}}
 
 
@@ -128,7 +124,7 @@ async def get_cluster_parameter(request: Request) -> Reply:
             stored.get(name)
             or {"_id": name, "clusterParameterTime": NEVER, **CLUSTER_PARAMETERS[name].default}
             for name in names
-        ],
+        ]
     }
 
 
@@ -157,11 +153,20 @@ async def set_cluster_parameter(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "getClusterParameter", get_cluster_parameter, OMIT_IN_FTDC, strict=False, admin_only=True,
+        "getClusterParameter",
+        get_cluster_parameter,
+        OMIT_IN_FTDC,
+        strict=False,
+        admin_only=True,
         help="Return settings of the whole cluster.",
     ),
     Command(
-        "setClusterParameter", set_cluster_parameter, target="object", strict=False,
-        admin_only=True, writes=True, help="Change a setting of the whole cluster.",
+        "setClusterParameter",
+        set_cluster_parameter,
+        target="object",
+        strict=False,
+        admin_only=True,
+        writes=True,
+        help="Change a setting of the whole cluster.",
     ),
 )

@@ -82,8 +82,10 @@ async def set_default_rw_concern(request: Request) -> Reply:
 _READ_CONCERN: Final = FieldSet(
     "readConcern",
     (
-        Field("level", "string"), Field("afterClusterTime", "timestamp"),
-        Field("atClusterTime", "timestamp"), Field("afterOpTime", "object"),
+        Field("level", "string"),
+        Field("afterClusterTime", "timestamp"),
+        Field("atClusterTime", "timestamp"),
+        Field("afterOpTime", "object"),
         Field("provenance", "string"),
     ),
 )
@@ -148,9 +150,7 @@ def _check_mode(member: Member, concern: Document) -> None:
 # -- user write block ------------------------------------------------------------------------------
 
 
-_REASONS: Final = (
-    "ClusterToClusterMigrationInProgress", "DiskUseThresholdExceeded", "Unspecified",
-)
+_REASONS: Final = ("ClusterToClusterMigrationInProgress", "DiskUseThresholdExceeded", "Unspecified")
 
 
 async def set_user_write_block_mode(request: Request) -> Reply:
@@ -177,7 +177,8 @@ async def set_user_write_block_mode(request: Request) -> Reply:
         await member.settings.put(WRITE_BLOCK, None)
     elif not was:
         document: Document = {
-            "blockNewUserShardedDDL": False, "blockUserWrites": True,
+            "blockNewUserShardedDDL": False,
+            "blockUserWrites": True,
             "blockUserWritesReason": reason,
         }
         await member.settings.put(WRITE_BLOCK, document)
@@ -212,20 +213,38 @@ async def set_feature_compatibility_version(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "getDefaultRWConcern", get_default_rw_concern, IN_MEMORY, admin_only=True,
+        "getDefaultRWConcern",
+        get_default_rw_concern,
+        IN_MEMORY,
+        admin_only=True,
         help="Return the concerns of commands that name none.",
     ),
     Command(
-        "setDefaultRWConcern", set_default_rw_concern, DEFAULT_CONCERNS, admin_only=True,
-        writes=True, write_concern=True, help="Set the concerns of commands that name none.",
+        "setDefaultRWConcern",
+        set_default_rw_concern,
+        DEFAULT_CONCERNS,
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Set the concerns of commands that name none.",
     ),
     Command(
-        "setFeatureCompatibilityVersion", set_feature_compatibility_version, VERSION,
-        target="text", admin_only=True, writes=True, write_concern=True,
+        "setFeatureCompatibilityVersion",
+        set_feature_compatibility_version,
+        VERSION,
+        target="text",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Confirm the version whose features are used.",
     ),
     Command(
-        "setUserWriteBlockMode", set_user_write_block_mode, WRITE_BLOCK_FIELDS, admin_only=True,
-        writes=True, write_concern=True, help="Refuse or take users' writes.",
+        "setUserWriteBlockMode",
+        set_user_write_block_mode,
+        WRITE_BLOCK_FIELDS,
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Refuse or take users' writes.",
     ),
 )

@@ -40,11 +40,17 @@ def query_plan(request: Request, collection: Collection) -> Plan:
     env.pop("CLUSTER_TIME", None)
     if request.command.name == "distinct":
         del env["NOW"]
-    return plan_query(Query(
-        member.state_of(request.op, collection), chosen, env,
-        hint=args.get("hint"), collation=context.collation,
-        count=request.command.name == "count", distinct=args.get("key"),
-    ))
+    return plan_query(
+        Query(
+            member.state_of(request.op, collection),
+            chosen,
+            env,
+            hint=args.get("hint"),
+            collation=context.collation,
+            count=request.command.name == "count",
+            distinct=args.get("key"),
+        )
+    )
 
 
 async def count(request: Request) -> Reply:
@@ -151,7 +157,8 @@ def _collect(found: dict[bytes, Any], documents: Any, key: str, collation: Any) 
         values = [
             item
             for value in paths.values_along(document, parts, expand_leaf=False)
-            for item in (value if type(value) is list else (value,)) if item is not MISSING
+            for item in (value if type(value) is list else (value,))
+            if item is not MISSING
         ]
         if len(values) > 1:
             values.sort(key=order.key)
@@ -159,22 +166,26 @@ def _collect(found: dict[bytes, Any], documents: Any, key: str, collation: Any) 
             found.setdefault(order.key(item, collation), item)
 
 
-_QUERY = (
-    Field("query", "object"),
-    Field("hint", "hint"),
-    Field("collation", "object"),
-)
+_QUERY = (Field("query", "object"), Field("hint", "hint"), Field("collation", "object"))
 
 COMMANDS = (
     Command(
-        "count", count,
+        "count",
+        count,
         (*_QUERY, Field("limit", "any"), Field("skip", "count"), Field("fields", "any")),
-        target="collection", read_concern=True, api_v1=True, secondary_ok=False,
+        target="collection",
+        read_concern=True,
+        api_v1=True,
+        secondary_ok=False,
         help="Count documents.",
     ),
     Command(
-        "distinct", distinct, (*_QUERY, Field("key", "string", required=True)),
-        target="collection", read_concern=True, secondary_ok=False,
+        "distinct",
+        distinct,
+        (*_QUERY, Field("key", "string", required=True)),
+        target="collection",
+        read_concern=True,
+        secondary_ok=False,
         help="Distinct values of a field.",
     ),
 )

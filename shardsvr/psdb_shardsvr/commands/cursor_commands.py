@@ -25,14 +25,16 @@ async def get_more(request: Request) -> Reply:
     name = check_collection_name(request.db, request.args["collection"])
     request.op.ns = f"{request.db}.{name}"
     cursor = node.cursors.checkout(
-        int(request.target), request.op.ns, request.generic.lsid, request.op,
+        int(request.target),
+        request.op.ns,
+        request.generic.lsid,
+        request.op,
         request.generic.txn_number,
     )
     if request.body.get("maxTimeMS") is not None and not cursor.await_data:
         node.cursors.checkin(cursor)
         raise MongoError(
-            Code.BAD_VALUE,
-            "cannot set maxTimeMS on getMore command for a non-awaitData cursor",
+            Code.BAD_VALUE, "cannot set maxTimeMS on getMore command for a non-awaitData cursor"
         )
     request.op.committed = cursor.committed
     request.op.snapshot = cursor.snapshot
@@ -103,15 +105,22 @@ async def kill_cursors(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "getMore", get_more,
+        "getMore",
+        get_more,
         (
-            Field("collection", "string", required=True), Field("batchSize", "count"),
+            Field("collection", "string", required=True),
+            Field("batchSize", "count"),
             Field("term", "long"),
         ),
-        target="long", api_v1=True, help="Return the next batch of a cursor.",
+        target="long",
+        api_v1=True,
+        help="Return the next batch of a cursor.",
     ),
     Command(
-        "killCursors", kill_cursors, (Field("cursors", "longs", required=True),), api_v1=True,
+        "killCursors",
+        kill_cursors,
+        (Field("cursors", "longs", required=True),),
+        api_v1=True,
         help="Close cursors.",
     ),
 )

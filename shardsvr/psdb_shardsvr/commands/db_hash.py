@@ -64,7 +64,8 @@ def _chosen(request: Request) -> list[Collection]:
     if any(type(name) is not str for name in wanted):
         raise MongoError(Code.BAD_VALUE, "collections entries have to be strings")
     return [
-        c for c in member_of(request).engine.collections(request.db)
+        c
+        for c in member_of(request).engine.collections(request.db)
         if not c.is_view and c.name not in _OF_ONE_MEMBER and (not wanted or c.name in wanted)
     ]
 
@@ -94,7 +95,11 @@ async def db_hash(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "dbHash", db_hash, (Field("collections"),), strict=False, read_concern=True,
+        "dbHash",
+        db_hash,
+        (Field("collections"),),
+        strict=False,
+        read_concern=True,
         help="Digest a database's collections.",
     ),
 )

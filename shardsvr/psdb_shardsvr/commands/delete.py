@@ -88,8 +88,13 @@ async def run_statement(
     check_uuid(request, request.db, name)
     limit = statement["limit"]
     selection = selections.compile_selection(
-        request, name, statement["q"], collation=statement.get("collation"),
-        hint=statement.get("hint"), let=request.args.get("let"), multi=limit == 0,
+        request,
+        name,
+        statement["q"],
+        collation=statement.get("collation"),
+        hint=statement.get("hint"),
+        let=request.args.get("let"),
+        multi=limit == 0,
     )
     deleted, _image = await deletes.delete_statement(
         request, name, selection, multi=limit == 0, writer=writer, index=index
@@ -100,7 +105,8 @@ async def run_statement(
 
 COMMANDS = (
     Command(
-        "delete", delete,
+        "delete",
+        delete,
         (
             Field("deletes", "objects", required=True),
             Field("ordered", "bool"),
@@ -110,7 +116,10 @@ COMMANDS = (
             Field("collectionUUID", "uuid"),
             Field("bypassEmptyTsReplacement", "bool, not null"),
         ),
-        writes=True, write_concern=True, api_v1=True, retryable=True,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
         help="Delete documents.",
     ),
 )

@@ -231,7 +231,12 @@ _PLANNERS: Final[dict[str, Callable[[Request, Collection], Any]]] = {
 
 COMMANDS = (
     Command(
-        "explain", explain, (Field("verbosity", "string"),), target="object", api_v1=True,
-        secondary_ok=False, help="Tell what a command would do.",
+        "explain",
+        explain,
+        (Field("verbosity", "string"),),
+        target="object",
+        api_v1=True,
+        secondary_ok=False,
+        help="Tell what a command would do.",
     ),
 )

@@ -48,6 +48,8 @@ def _add_sort(args: Document, spec: Document) -> bool:
 def _includes(spec: dict[str, Any]) -> bool:
     """Tell whether a `$project` names fields to keep and does nothing else."""
     kept = [value for name, value in spec.items() if name != "_id"]
-    return bool(kept) and all(value is True or value == 1 for value in kept) and (
-        type(spec.get("_id", True)) in (bool, int, float)
+    return (
+        bool(kept)
+        and all(value is True or value == 1 for value in kept)
+        and (type(spec.get("_id", True)) in (bool, int, float))
     )

@@ -88,9 +88,7 @@ class WritePlan:
             return {**plan, "stage": _EXPRESS[self._stage]}
         is_cached = plan.get("isCached", False)
         inner = {name: value for name, value in _unlimited(plan).items() if name != "isCached"}
-        return {
-            "isCached": is_cached, "stage": self._stage, "inputStage": inner,
-        }
+        return {"isCached": is_cached, "stage": self._stage, "inputStage": inner}
 
     def _ran(self, stages: Document) -> Document:
         counts: Document
@@ -145,14 +143,25 @@ def _plan(
     request: Request, collection: Collection, statement: Document, stage: str, limit: int
 ) -> WritePlan:
     selection = selections.compile_selection(
-        request, collection.name, statement["q"], collation=statement.get("collation"),
-        hint=statement.get("hint"), sort=statement.get("sort"),
+        request,
+        collection.name,
+        statement["q"],
+        collation=statement.get("collation"),
+        hint=statement.get("hint"),
+        sort=statement.get("sort"),
         let=request.args.get("let"),
     )
-    plan = plan_query(Query(
-        collection, selection.filter, selection.env, sort=selection.sorter,
-        hint=selection.hint, limit=limit or None, collation=selection.context.collation,
-    ))
+    plan = plan_query(
+        Query(
+            collection,
+            selection.filter,
+            selection.env,
+            sort=selection.sorter,
+            hint=selection.hint,
+            limit=limit or None,
+            collation=selection.context.collation,
+        )
+    )
     update = None
     if stage == "UPDATE":
         update = updates.compile_update_statement(statement, selection.context)
@@ -182,14 +191,15 @@ def plan_find_and_modify(request: Request, collection: Collection) -> WritePlan:
     """Plan a findAndModify command."""
     args = request.args
     statement = {
-        "q": args.get("query", {}), "collation": args.get("collation"), "hint": args.get("hint"),
-        "sort": args.get("sort"), "upsert": args.get("upsert", False),
+        "q": args.get("query", {}),
+        "collation": args.get("collation"),
+        "hint": args.get("hint"),
+        "sort": args.get("sort"),
+        "upsert": args.get("upsert", False),
         "arrayFilters": args.get("arrayFilters"),
     }
     if args.get("remove"):
         return _plan(request, collection, statement, "DELETE", 1)
     if "update" not in args:
-        raise MongoError(
-            Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified"
-        )
+        raise MongoError(Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified")
     return _plan(request, collection, {**statement, "u": args["update"]}, "UPDATE", 1)

@@ -63,8 +63,13 @@ class FindSource:
     """A cursor's source over a plan's execution."""
 
     def __init__(
-        self, execution: Any, shape: Callable[[Document], Document] | None, *,
-        show_record_id: bool, meta: Callable[[Any], Document] | None = None, spilled: Any = None,
+        self,
+        execution: Any,
+        shape: Callable[[Document], Document] | None,
+        *,
+        show_record_id: bool,
+        meta: Callable[[Any], Document] | None = None,
+        spilled: Any = None,
         scripts: Any = None,
     ) -> None:
         self._scripts = scripts
@@ -187,9 +192,7 @@ async def find(request: Request) -> Reply:
     return await first_batch(request, source)
 
 
-def _point(
-    request: Request, collection: Collection | None, args: Document
-) -> list[bytes] | None:
+def _point(request: Request, collection: Collection | None, args: Document) -> list[bytes] | None:
     """Answer `{_id: value}` by one look-up; None when the query is more than that."""
     spec = args.get("filter")
     if collection is None or not spec or len(spec) != 1:
@@ -256,13 +259,23 @@ def make_plan(
         projection = None  # it would be applied to documents, of which only the keys remain
     _sort, hint = split_natural(args.get("sort"), args.get("hint"))
     member = member_of(request)
-    plan = plan_query(Query(
-        member.state_of(request.op, collection), chosen, env, sort=sorter,
-        projection=projection, hint=hint, skip=args.get("skip", 0),
-        limit=args.get("limit") or None, collation=context.collation,
-        min=args.get("min"), max=args.get("max"),
-        sort_memory_bytes=member.parameters[SORT_MEMORY], bounds_memory=bounds_memory,
-    ))
+    plan = plan_query(
+        Query(
+            member.state_of(request.op, collection),
+            chosen,
+            env,
+            sort=sorter,
+            projection=projection,
+            hint=hint,
+            skip=args.get("skip", 0),
+            limit=args.get("limit") or None,
+            collation=context.collation,
+            min=args.get("min"),
+            max=args.get("max"),
+            sort_memory_bytes=member.parameters[SORT_MEMORY],
+            bounds_memory=bounds_memory,
+        )
+    )
     return plan, projection, env
 
 
@@ -285,7 +298,9 @@ def open_find(request: Request, collection: Collection) -> FindSource:
     spilled = None
     chosen = plan.query.filter
     if (
-        plan.query.sort is not None and not plan.sorted_by_index and not chosen.is_scripted
+        plan.query.sort is not None
+        and not plan.sorted_by_index
+        and not chosen.is_scripted
         and _may_spill(request)
     ):
         from psdb_shardsvr.reads.spilled_sort import SpilledSort
@@ -293,7 +308,11 @@ def open_find(request: Request, collection: Collection) -> FindSource:
         spilled = SpilledSort(member_of(request), plan.query)
     scripts = chosen.scripts
     return FindSource(
-        execution, shape, show_record_id=show_record_id, meta=meta, spilled=spilled,
+        execution,
+        shape,
+        show_record_id=show_record_id,
+        meta=meta,
+        spilled=spilled,
         scripts=scripts if scripts is not None and scripts.used else None,
     )
 
@@ -369,7 +388,12 @@ async def first_batch(request: Request, source: Any) -> RawReply:
 
 COMMANDS = (
     Command(
-        "find", find, FIELDS, read_concern=True, api_v1=True, secondary_ok=False,
+        "find",
+        find,
+        FIELDS,
+        read_concern=True,
+        api_v1=True,
+        secondary_ok=False,
         help="Find documents.",
     ),
 )

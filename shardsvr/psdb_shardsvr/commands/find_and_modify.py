@@ -25,17 +25,11 @@ def _check(args: Document) -> None:
     """Refuse combinations that MongoDB refuses."""
     remove, update = args.get("remove", False), "update" in args
     if remove and update:
-        raise MongoError(
-            Code.FAILED_TO_PARSE, "Cannot specify both an update and remove=true"
-        )
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both an update and remove=true")
     if not remove and not update:
-        raise MongoError(
-            Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified"
-        )
+        raise MongoError(Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified")
     if remove and args.get("upsert"):
-        raise MongoError(
-            Code.FAILED_TO_PARSE, "Cannot specify both upsert=true and remove=true "
-        )
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both upsert=true and remove=true ")
     if remove and args.get("new"):
         raise MongoError(
             Code.FAILED_TO_PARSE,
@@ -52,8 +46,13 @@ async def find_and_modify(request: Request) -> Reply:
     name = name_of(request)
     _check(args)
     selection = selections.compile_selection(
-        request, name, args.get("query", {}), collation=args.get("collation"),
-        hint=args.get("hint"), sort=args.get("sort"), let=args.get("let"),
+        request,
+        name,
+        args.get("query", {}),
+        collation=args.get("collation"),
+        hint=args.get("hint"),
+        sort=args.get("sort"),
+        let=args.get("let"),
     )
     project = _projection(args, selection)
     writer = writer_of(request)
@@ -69,9 +68,16 @@ async def find_and_modify(request: Request) -> Reply:
         )
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
             result = await updates.update_statement(
-                request, name, selection, update, multi=False,
-                upsert=args.get("upsert", False), writer=writer, index=0,
-                validate=not args.get("bypassDocumentValidation", False), keep_images=True,
+                request,
+                name,
+                selection,
+                update,
+                multi=False,
+                upsert=args.get("upsert", False),
+                writer=writer,
+                index=0,
+                validate=not args.get("bypassDocumentValidation", False),
+                keep_images=True,
             )
         upserted = result.upserted_id is not MISSING
         request.node.operations.counters.updated(result.modified, upserted=upserted)
@@ -92,9 +98,7 @@ def _projection(args: Document, selection: Selection) -> Any:
 def _update_reply(result: UpdateResult, project: Any, *, want_new: bool) -> Document:
     if result.upserted_id is not MISSING:
         return {
-            "lastErrorObject": {
-                "n": 1, "updatedExisting": False, "upserted": result.upserted_id,
-            },
+            "lastErrorObject": {"n": 1, "updatedExisting": False, "upserted": result.upserted_id},
             "value": project(result.after) if want_new else None,
         }
     return {
@@ -104,7 +108,11 @@ def _update_reply(result: UpdateResult, project: Any, *, want_new: bool) -> Docu
 
 
 async def _remove(
-    request: Request, name: str, selection: Selection, project: Any, writer: Writer,
+    request: Request,
+    name: str,
+    selection: Selection,
+    project: Any,
+    writer: Writer,
     earlier: Document | None,
 ) -> Document:
     if earlier is not None:
@@ -136,7 +144,13 @@ _FIELDS = (
 
 COMMANDS = (
     Command(
-        "findAndModify", find_and_modify, _FIELDS, writes=True, write_concern=True, api_v1=True,
-        retryable=True, help="Update or remove one document and return it.",
+        "findAndModify",
+        find_and_modify,
+        _FIELDS,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
+        help="Update or remove one document and return it.",
     ),
 )

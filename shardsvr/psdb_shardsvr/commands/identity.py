@@ -92,20 +92,31 @@ async def last_event(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "_shardsvrLastEvent", last_event, admin_only=True,
+        "_shardsvrLastEvent",
+        last_event,
+        admin_only=True,
         help="Internal: up to where change streams lack the events of a shard that has left.",
     ),
     Command(
-        "_shardsvrClearIdentity", clear_identity, admin_only=True, writes=True,
+        "_shardsvrClearIdentity",
+        clear_identity,
+        admin_only=True,
+        writes=True,
         help="Internal: the shard has left its cluster.",
     ),
     Command(
-        "_shardsvrMayLeave", may_leave, admin_only=True, writes=True,
+        "_shardsvrMayLeave",
+        may_leave,
+        admin_only=True,
+        writes=True,
         help="Internal: whether all that moved has come to its end.",
     ),
     Command(
-        "_shardsvrSetIdentity", set_identity,
+        "_shardsvrSetIdentity",
+        set_identity,
         (Field("shardName", "string", required=True), Field("configsvrConnectionString", "string")),
-        admin_only=True, writes=True, help="Internal: the shard's name and cluster.",
+        admin_only=True,
+        writes=True,
+        help="Internal: the shard's name and cluster.",
     ),
 )

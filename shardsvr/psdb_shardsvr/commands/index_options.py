@@ -40,8 +40,10 @@ async def modify_index(request: Request, collection: Collection, change: Documen
     wanted: Document = {key: change[key] for key in _CHANGES if key in change}
     if not wanted:
         raise _refused("no expireAfterSeconds, hidden, unique, or prepareUnique field")
-    if "hidden" in wanted and collection.is_clustered and (
-        change.get("name") == collection.options["clusteredIndex"]["name"]
+    if (
+        "hidden" in wanted
+        and collection.is_clustered
+        and (change.get("name") == collection.options["clusteredIndex"]["name"])
     ):
         raise MongoError(6011800, "The 'hidden' option is not supported for a clustered index")
     index = _find(collection, change)
@@ -103,24 +105,24 @@ def _check_which(change: Document) -> None:
 def _find(collection: Collection, change: Document) -> Index:
     wanted = change.get("keyPattern")
     found = [
-        index for index in collection.indexes.values()
+        index
+        for index in collection.indexes.values()
         if (
-            index.name == change["name"] if wanted is None
+            index.name == change["name"]
+            if wanted is None
             else list(index.key_pattern.items()) == list(wanted.items())
-        ) and not (collection.is_clustered and index.name == "_id_")
+        )
+        and not (collection.is_clustered and index.name == "_id_")
     ]
     if len(found) > 1:
         raise MongoError(
             Code.AMBIGUOUS_INDEX_KEY_PATTERN,
             f"index keyPattern {text_of(wanted)} matches {len(found)} indexes, must use index "
-            "name. Conflicting indexes: "
-            + ", ".join(text_of(index.spec) for index in found),
+            "name. Conflicting indexes: " + ", ".join(text_of(index.spec) for index in found),
         )
     if not found:
         named = change["name"] if wanted is None else text_of(wanted)
-        raise MongoError(
-            Code.INDEX_NOT_FOUND, f"cannot find index {named} for ns {collection.ns}"
-        )
+        raise MongoError(Code.INDEX_NOT_FOUND, f"cannot find index {named} for ns {collection.ns}")
     return found[0]
 
 
@@ -148,9 +150,7 @@ def _check_expiry(index: Index, changes: Document) -> None:
     if "expireAfterSeconds" not in changes:
         return
     if index.name == "_id_":
-        raise MongoError(
-            Code.INVALID_OPTIONS, "the _id field does not support TTL indexes"
-        )
+        raise MongoError(Code.INVALID_OPTIONS, "the _id field does not support TTL indexes")
     if len(index.key_pattern) > 1:
         raise MongoError(
             Code.INVALID_OPTIONS,
@@ -161,9 +161,7 @@ def _check_expiry(index: Index, changes: Document) -> None:
     changes["expireAfterSeconds"] = int(seconds)
 
 
-async def _look_for_duplicates(
-    request: Request, collection: Collection, index: Index
-) -> None:
+async def _look_for_duplicates(request: Request, collection: Collection, index: Index) -> None:
     """Raise 359 when documents share a key of an index that is to be unique."""
     violations = await _violations(request, collection, index)
     if violations:
@@ -175,9 +173,7 @@ async def _look_for_duplicates(
         )
 
 
-async def _violations(
-    request: Request, collection: Collection, index: Index
-) -> list[Document]:
+async def _violations(request: Request, collection: Collection, index: Index) -> list[Document]:
     """Return the ids of documents that share a key, a group for each key."""
     groups: list[Document] = []
     size = 0

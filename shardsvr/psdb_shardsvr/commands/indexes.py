@@ -272,12 +272,11 @@ def _find(collection: Collection, target: Any) -> Index:
     if type(target) is str:
         index = collection.indexes.get(target) or collection.building.get(target)
         if index is None:
-            raise MongoError(
-                Code.INDEX_NOT_FOUND, f"index not found with name [{target}]"
-            )
+            raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{target}]")
         return index
     found = [
-        index for index in _known(collection)
+        index
+        for index in _known(collection)
         if list(index.key_pattern.items()) == list(target.items())
     ]
     if not found:
@@ -294,9 +293,7 @@ async def list_indexes(request: Request) -> Reply:
     """List a collection's indexes."""
     collection = find_collection(request)
     if collection is None:
-        raise MongoError(
-            Code.NAMESPACE_NOT_FOUND, f"ns does not exist: {request.op.ns}"
-        )
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns does not exist: {request.op.ns}")
     collection = existing_collection(request)
     rows = [describe_index(index) for index in collection.indexes.values()]
     if collection.name == PROFILE:
@@ -335,30 +332,47 @@ async def rollback_indexes(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "_shardsvrTakeBackIndexes", rollback_indexes, (Field("indexes", "array", required=True),),
-        target="string", writes=True, help="Internal: drop indexes that another shard refused.",
+        "_shardsvrTakeBackIndexes",
+        rollback_indexes,
+        (Field("indexes", "array", required=True),),
+        target="string",
+        writes=True,
+        help="Internal: drop indexes that another shard refused.",
     ),
     Command(
-        "createIndexes", create_indexes,
+        "createIndexes",
+        create_indexes,
         (
             Field("indexes", "objects", required=True),
             Field("commitQuorum", "any"),
             Field("ignoreUnknownIndexOptions", "safe bool"),
             Field("collectionUUID", "uuid"),
         ),
-        writes=True, write_concern=True, api_v1=True, help="Create indexes.",
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Create indexes.",
     ),
     Command(
-        "deleteIndexes", drop_indexes, (Field("index", "any", required=True),), writes=True,
-        write_concern=True, help="The old name of dropIndexes.",
+        "deleteIndexes",
+        drop_indexes,
+        (Field("index", "any", required=True),),
+        writes=True,
+        write_concern=True,
+        help="The old name of dropIndexes.",
     ),
     Command(
-        "dropIndexes", drop_indexes,
-        (Field("index", required=True), Field("collectionUUID", "uuid"),), writes=True,
-        write_concern=True, api_v1=True, help="Drop indexes.",
+        "dropIndexes",
+        drop_indexes,
+        (Field("index", required=True), Field("collectionUUID", "uuid")),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Drop indexes.",
     ),
     Command(
-        "listIndexes", list_indexes,
+        "listIndexes",
+        list_indexes,
         (
             Field("cursor", "object"),
             Field("includeIndexBuildInfo", "safe bool"),

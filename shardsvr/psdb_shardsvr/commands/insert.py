@@ -49,7 +49,10 @@ async def insert(request: Request) -> Reply:
     raws = raw_documents(request, "documents")
     check_batch_size(len(raws))
     run = InsertRun(
-        request, name, writer_of(request), ordered=args.get("ordered", True),
+        request,
+        name,
+        writer_of(request),
+        ordered=args.get("ordered", True),
         validate=not args.get("bypassDocumentValidation", False),
     )
     await run.run(raws)
@@ -76,7 +79,8 @@ async def _insert_buckets(request: Request, collection: Collection) -> Reply:
 
 COMMANDS = (
     Command(
-        "insert", insert,
+        "insert",
+        insert,
         (
             Field("documents", "objects", required=True),
             Field("ordered", "bool"),
@@ -84,7 +88,10 @@ COMMANDS = (
             Field("collectionUUID", "uuid"),
             Field("bypassEmptyTsReplacement", "bool, not null"),
         ),
-        writes=True, write_concern=True, api_v1=True, retryable=True,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
         help="Insert documents.",
     ),
 )

@@ -45,10 +45,14 @@ async def file_md5(request: Request) -> Reply:
     collection = member.engine.collection(request.db, name)
     if collection is not None:
         context = member.context()
-        plan = plan_query(Query(
-            collection, compile_filter({"files_id": request.target}, context), member.env(),
-            sort=compile_sort({"files_id": 1, "n": 1}, context),
-        ))
+        plan = plan_query(
+            Query(
+                collection,
+                compile_filter({"files_id": request.target}, context),
+                member.env(),
+                sort=compile_sort({"files_id": 1, "n": 1}, context),
+            )
+        )
         execution = plan.open()
         while not execution.done:
             for record in execution.next_batch(YIELD_DOCUMENTS):
@@ -77,25 +81,30 @@ async def lock_info(request: Request) -> Reply:
     if not member.fsync_lock.locks:
         return {"lockInfo": []}
     granted: Document = {
-        "mode": "S", "convertMode": "NONE", "enqueueAtFront": False,
-        "compatibleFirst": False, "debugInfo": "fsyncLock",
+        "mode": "S",
+        "convertMode": "NONE",
+        "enqueueAtFront": False,
+        "compatibleFirst": False,
+        "debugInfo": "fsyncLock",
         "clientInfo": {"desc": "fsyncLockWorker"},
     }
     pending = [
         {
-            "mode": "IX", "convertMode": "NONE", "enqueueAtFront": False,
-            "compatibleFirst": False, "debugInfo": op.name,
+            "mode": "IX",
+            "convertMode": "NONE",
+            "enqueueAtFront": False,
+            "compatibleFirst": False,
+            "debugInfo": op.name,
             "clientInfo": {
                 "desc": op.connection.context if op.connection is not None else "internal",
                 "opid": op.opid,
             },
         }
-        for op in member.operations.running.values() if op.waiting
+        for op in member.operations.running.values()
+        if op.waiting
     ]
     return {
-        "lockInfo": [
-            {"resourceId": "{1: Global, 1}", "granted": [granted], "pending": pending},
-        ],
+        "lockInfo": [{"resourceId": "{1: Global, 1}", "granted": [granted], "pending": pending}]
     }
 
 
@@ -147,8 +156,11 @@ def _metadata_errors(request: Request, c: Collection, *, strict: bool) -> list[D
     try:
         if c.is_view:
             compile_pipeline(
-                c.options.get("pipeline", []), context, database=c.db,
-                collection=c.options["viewOn"], place="view",
+                c.options.get("pipeline", []),
+                context,
+                database=c.db,
+                collection=c.options["viewOn"],
+                place="view",
             )
         elif c.options.get("validator"):
             compile_filter(c.options["validator"], context)
@@ -157,10 +169,13 @@ def _metadata_errors(request: Request, c: Collection, *, strict: bool) -> list[D
     if not strict:
         return found
     return found + [
-        _row(c, MongoError(
-            Code.API_STRICT_ERROR,
-            f"The index with name {index.name} is not allowed in API version 1.",
-        ))
+        _row(
+            c,
+            MongoError(
+                Code.API_STRICT_ERROR,
+                f"The index with name {index.name} is not allowed in API version 1.",
+            ),
+        )
         for index in c.indexes.values()
         if index.spec.get("sparse")
         or any(kind in _API_V1_MISSING for kind in index.key_pattern.values())
@@ -168,9 +183,7 @@ def _metadata_errors(request: Request, c: Collection, *, strict: bool) -> list[D
 
 
 def _row(c: Collection, error: MongoError) -> Document:
-    return {
-        "ns": c.ns, "code": error.code, "codeName": error.code_name, "errmsg": error.message,
-    }
+    return {"ns": c.ns, "code": error.code, "codeName": error.code_name, "errmsg": error.message}
 
 
 def _check_quorum_type(quorum: Any) -> None:
@@ -223,21 +236,24 @@ async def set_index_commit_quorum(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "filemd5", file_md5,
-        (Field("root"), Field("partialOk", "truth"), Field("md5state")), strict=False,
+        "filemd5",
+        file_md5,
+        (Field("root"), Field("partialOk", "truth"), Field("md5state")),
+        strict=False,
         help="Digest a GridFS file.",
     ),
     Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
     Command(
-        "setIndexCommitQuorum", set_index_commit_quorum,
-        (
-            Field("indexNames", "array", required=True),
-            Field("commitQuorum", "any", required=True),
-        ),
-        target="string", help="Change the quorum of an index build.",
+        "setIndexCommitQuorum",
+        set_index_commit_quorum,
+        (Field("indexNames", "array", required=True), Field("commitQuorum", "any", required=True)),
+        target="string",
+        help="Change the quorum of an index build.",
     ),
     Command(
-        "validateDBMetadata", validate_db_metadata,
-        METADATA, help="Tell what the Stable API could not use.",
+        "validateDBMetadata",
+        validate_db_metadata,
+        METADATA,
+        help="Tell what the Stable API could not use.",
     ),
 )

@@ -33,11 +33,17 @@ async def fsync_unlock(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "fsync", fsync, FSYNC_FIELDS, admin_only=True,
+        "fsync",
+        fsync,
+        FSYNC_FIELDS,
+        admin_only=True,
         help="Write everything to the data files; with lock, keep writes out.",
     ),
     Command(
-        "fsyncUnlock", fsync_unlock, strict=False, admin_only=True,
+        "fsyncUnlock",
+        fsync_unlock,
+        strict=False,
+        admin_only=True,
         help="Let writes in again after fsync.",
     ),
 )

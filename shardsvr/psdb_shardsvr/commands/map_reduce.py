@@ -52,7 +52,11 @@ async def _write(source: Aggregation, job: Job, output: Output) -> Reply:
 
 COMMANDS = (
     Command(
-        "mapReduce", map_reduce, FIELDS, read_concern=True, write_concern=True,
+        "mapReduce",
+        map_reduce,
+        FIELDS,
+        read_concern=True,
+        write_concern=True,
         help="Run map and reduce functions in JavaScript.",
     ),
 )

@@ -65,11 +65,17 @@ def _read(request: Request, ns: str, word: str) -> dict[str, Document]:
 
 COMMANDS = (
     Command(
-        "_mergeAuthzCollections", merge,
+        "_mergeAuthzCollections",
+        merge,
         (
-            Field("tempUsersCollection", "string"), Field("tempRolesCollection", "string"),
-            Field("db", "string", required=True), Field("drop", "safe bool"),
+            Field("tempUsersCollection", "string"),
+            Field("tempRolesCollection", "string"),
+            Field("db", "string", required=True),
+            Field("drop", "safe bool"),
         ),
-        admin_only=True, writes=True, write_concern=True, help="Restore users and roles.",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Restore users and roles.",
     ),
 )

@@ -28,8 +28,12 @@ async def append_oplog_note(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "appendOplogNote", append_oplog_note,
+        "appendOplogNote",
+        append_oplog_note,
         (Field("data", "object", required=True), Field("maxClusterTime", "timestamp")),
-        admin_only=True, writes=True, write_concern=True, help="Add a no-op entry to the oplog.",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Add a no-op entry to the oplog.",
     ),
 )

@@ -35,9 +35,7 @@ def _parts(request: Request) -> Document:
         if type(value) is not dict:
             raise MongoError(Code.BAD_VALUE, f"{kind} field {name} must be an object")
         if name == "collation" and not value:
-            raise MongoError(
-                Code.BAD_VALUE, "optional field collation cannot be an empty object"
-            )
+            raise MongoError(Code.BAD_VALUE, "optional field collation cannot be an empty object")
         parts[name] = value
     return parts
 
@@ -113,9 +111,7 @@ def _checked_indexes(indexes: Any) -> list[Any]:
     if type(indexes) is not list:
         raise MongoError(Code.BAD_VALUE, "required field indexes must be an array")
     if not indexes:
-        raise MongoError(
-            Code.BAD_VALUE, "required field indexes must contain at least one index"
-        )
+        raise MongoError(Code.BAD_VALUE, "required field indexes must contain at least one index")
     for one in indexes:
         if type(one) not in (dict, str):
             raise MongoError(Code.BAD_VALUE, "each item in indexes must be an object or a string")

@@ -18,9 +18,7 @@ async def profile(request: Request) -> Reply:
     member, args = member_of(request), request.args
     level: int = CHECKS["int"](request.target, "profile.profile")
     was = member.profiler.level(request.db)
-    reply: Document = {
-        "was": was.level, "slowms": member.slow_ms, "sampleRate": member.sample_rate,
-    }
+    reply: Document = {"was": was.level, "slowms": member.slow_ms, "sampleRate": member.sample_rate}
     if was.filter_spec is not None:
         reply["filter"] = was.filter_spec
         reply["note"] = (
@@ -50,9 +48,7 @@ def _filter(request: Request, spec: Any, was: Level) -> Level:
     if spec == "unset":
         return Level(was.level)
     if type(spec) is not dict:
-        raise MongoError(
-            Code.BAD_VALUE, "Expected an object, or the string 'unset'."
-        )
+        raise MongoError(Code.BAD_VALUE, "Expected an object, or the string 'unset'.")
     from psdb_query.filters import compile_filter
 
     compiled = compile_filter(spec, member_of(request).context())
@@ -71,12 +67,10 @@ async def top(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "profile", profile,
-        target="int", fields=(
-            Field("slowms", "int"),
-            Field("sampleRate", "number"),
-            Field("filter", "any"),
-        ),
+        "profile",
+        profile,
+        target="int",
+        fields=(Field("slowms", "int"), Field("sampleRate", "number"), Field("filter", "any")),
         help="Set a database's profiling level.",
     ),
     Command("top", top, strict=False, admin_only=True, help="How much each collection is used."),

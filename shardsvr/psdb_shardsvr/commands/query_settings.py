@@ -160,9 +160,7 @@ async def set_query_settings(request: Request) -> Reply:
         )
     representative = query if query is not None else old["representativeQuery"] if old else {}
     if settings.get("reject") and _looks_inside(representative):
-        raise MongoError(
-            8705200, "Query contains stage that cannot be rejected by a query setting"
-        )
+        raise MongoError(8705200, "Query contains stage that cannot be rejected by a query setting")
     row: Document = {
         "queryShapeHash": shape_hash,
         "settings": settings,
@@ -191,7 +189,8 @@ async def remove_query_settings(request: Request) -> Reply:
 async def _keep(request: Request, rows: dict[str, Document]) -> None:
     member = member_of(request)
     stored: Document = {
-        "clusterParameterTime": member.clock.tick(), "settingsArray": list(rows.values()),
+        "clusterParameterTime": member.clock.tick(),
+        "settingsArray": list(rows.values()),
     }
     await member.settings.put(QUERY_SETTINGS, stored)
 
@@ -210,12 +209,20 @@ def describe_settings(request_rows: dict[str, Document], *, debug: bool) -> list
 
 COMMANDS = (
     Command(
-        "removeQuerySettings", remove_query_settings, admin_only=True, writes=True,
-        write_concern=True, help="Forget what was set for the queries of a shape.",
+        "removeQuerySettings",
+        remove_query_settings,
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Forget what was set for the queries of a shape.",
     ),
     Command(
-        "setQuerySettings", set_query_settings, (Field("settings", _SETTINGS, required=True),),
-        admin_only=True, writes=True, write_concern=True,
+        "setQuerySettings",
+        set_query_settings,
+        (Field("settings", _SETTINGS, required=True),),
+        admin_only=True,
+        writes=True,
+        write_concern=True,
         help="Set indexes and rejection for the queries of a shape.",
     ),
 )

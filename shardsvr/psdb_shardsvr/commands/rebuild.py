@@ -73,9 +73,7 @@ def rebuild_indexes(collection: Collection) -> None:
             index.fill(index_entries(collection, index))
     id_index = collection.id_index
     if id_index is not None and id_index.is_built:
-        id_index.fill(
-            [key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()]
-        )
+        id_index.fill([key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()])
 
 
 async def _closed(member: Member, db: str, name: str) -> tuple[Collection, Latch]:
@@ -116,9 +114,7 @@ def _capped(request: Request) -> Document:
     """Return the options of the capped collection to be made; 72 without a size."""
     size: Any = request.args.get("size")
     if not is_number(size) or clamp_to_long(size) < 1:
-        raise MongoError(
-            Code.INVALID_OPTIONS, "Capped collection size must be greater than zero"
-        )
+        raise MongoError(Code.INVALID_OPTIONS, "Capped collection size must be greater than zero")
     return capped_options({"capped": True, "size": _SIZE(size, "size")})
 
 
@@ -132,9 +128,7 @@ async def _fill_capped(
     member = member_of(request)
     if "collation" in source.options:
         options["collation"] = source.options["collation"]
-    made = await member.catalog(
-        member.engine.create_collection(source.db, name, options)
-    )
+    made = await member.catalog(member.engine.create_collection(source.db, name, options))
     try:
         await _copy(request, source, made)
     except BaseException:
@@ -194,24 +188,36 @@ async def clone_as_capped(request: Request) -> Reply:
 
 COMMANDS = (
     Command(
-        "cloneCollectionAsCapped", clone_as_capped,
-        (Field("toCollection"), Field("size")), strict=False, writes=True, write_concern=True,
+        "cloneCollectionAsCapped",
+        clone_as_capped,
+        (Field("toCollection"), Field("size")),
+        strict=False,
+        writes=True,
+        write_concern=True,
         help="Copy a collection into a new capped one.",
     ),
     Command(
-        "compact", compact,
-        (
-            Field("dryRun", "bool"), Field("force", "bool"),
-            Field("freeSpaceTargetMB", "count"),
-        ),
-        target="collection", help="Write a collection's data file anew.",
+        "compact",
+        compact,
+        (Field("dryRun", "bool"), Field("force", "bool"), Field("freeSpaceTargetMB", "count")),
+        target="collection",
+        help="Write a collection's data file anew.",
     ),
     Command(
-        "convertToCapped", convert_to_capped, (Field("size"),), target="collection",
-        strict=False, writes=True, write_concern=True, help="Make a collection capped.",
+        "convertToCapped",
+        convert_to_capped,
+        (Field("size"),),
+        target="collection",
+        strict=False,
+        writes=True,
+        write_concern=True,
+        help="Make a collection capped.",
     ),
     Command(
-        "reIndex", re_index, target="collection", writes=True,
+        "reIndex",
+        re_index,
+        target="collection",
+        writes=True,
         help="Build a collection's indexes anew.",
     ),
 )

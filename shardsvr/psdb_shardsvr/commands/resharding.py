@@ -86,42 +86,58 @@ def _required(**kinds: str) -> tuple[Field, ...]:
 
 COMMANDS = (
     internal(
-        "_shardsvrGiveSessions", give_sessions, _required(toHosts="array"),
+        "_shardsvrGiveSessions",
+        give_sessions,
+        _required(toHosts="array"),
         "tell other shards of retryable writes",
     ),
     internal(
-        "_shardsvrReshardBegin", _step(recipient.begin),
+        "_shardsvrReshardBegin",
+        _step(recipient.begin),
         _required(id="uuid", ns="string", options="object", indexes="objects"),
         "make a collection's successor",
     ),
     internal(
-        "_shardsvrReshardDiscard", _step(recipient.discard), _required(id="uuid", ns="string"),
+        "_shardsvrReshardDiscard",
+        _step(recipient.discard),
+        _required(id="uuid", ns="string"),
         "drop a collection's successor",
     ),
     internal(
-        "_shardsvrReshardFinish", _step(recipient.finish), _required(id="uuid"),
+        "_shardsvrReshardFinish",
+        _step(recipient.finish),
+        _required(id="uuid"),
         "all documents have come",
     ),
     internal(
-        "_shardsvrReshardRead", read,
+        "_shardsvrReshardRead",
+        read,
         (*_required(ns="string", uuid="uuid", plan="object"), Field("position", "object")),
         "documents for their new owners",
     ),
     internal(
-        "_shardsvrReshardTake", _step(recipient.take),
+        "_shardsvrReshardTake",
+        _step(recipient.take),
         _required(
-            id="uuid", number="int", donor="string", changed="array", origins="array",
+            id="uuid",
+            number="int",
+            donor="string",
+            changed="array",
+            origins="array",
             documents="any",
         ),
         "take a donor's documents",
     ),
     internal(
-        "_shardsvrSampleKeys", sample_keys,
+        "_shardsvrSampleKeys",
+        sample_keys,
         _required(ns="string", uuid="uuid", key="object", rate="number", after="int"),
         "values of a key in some documents",
     ),
     internal(
-        "_shardsvrTakeSessions", _step(_take_sessions), _required(sessions="objects"),
+        "_shardsvrTakeSessions",
+        _step(_take_sessions),
+        _required(sessions="objects"),
         "retryable writes of another shard",
     ),
 )

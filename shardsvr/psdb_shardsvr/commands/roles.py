@@ -37,9 +37,7 @@ def _check_reach(role: Name, privileges: Privileges, roles: list[Name]) -> None:
 def _check_circle(store: AccountStore, role: Name, roles: list[Name]) -> None:
     """Raise 49 where a role would come to have itself."""
     if role in roles:
-        raise MongoError(
-            Code.INVALID_ROLE_MODIFICATION, f"Cannot grant role {role} to itself."
-        )
+        raise MongoError(Code.INVALID_ROLE_MODIFICATION, f"Cannot grant role {role} to itself.")
     if role in granted(roles, store.role).roles:
         raise MongoError(
             Code.INVALID_ROLE_MODIFICATION,
@@ -52,9 +50,7 @@ def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Docum
     if builtin_role(*role) is not None:
         if update:
             raise MongoError(Code.ROLE_NOT_FOUND, f"Role {role} not found")
-        raise MongoError(
-            Code.BAD_VALUE, f"{role} is a built-in role and cannot be modified"
-        )
+        raise MongoError(Code.BAD_VALUE, f"{role} is a built-in role and cannot be modified")
     document = store.role(role)
     if document is None:
         raise MongoError(Code.ROLE_NOT_FOUND, f"Could not find role: {role}")
@@ -80,8 +76,11 @@ async def create_role(request: Request) -> Reply:
     if store.role(role) is not None:
         raise MongoError(51002, f'Role "{role}" already exists')
     document: Document = {
-        "_id": role.identifier, "role": role.name, "db": role.db,
-        "privileges": describe(privileges), "roles": role_rows(roles),
+        "_id": role.identifier,
+        "role": role.name,
+        "db": role.db,
+        "privileges": describe(privileges),
+        "roles": role_rows(roles),
     }
     if restrictions:
         document["authenticationRestrictions"] = restrictions
@@ -94,9 +93,7 @@ async def update_role(request: Request) -> Reply:
     """Change a role; what is not named stays as it is."""
     args, store, role = request.args, store_of(request), Name(request.db, request.target)
     if not {"privileges", "roles", "authenticationRestrictions"} & set(args):
-        raise MongoError(
-            Code.BAD_VALUE, "Must specify at least one field to update in updateRole"
-        )
+        raise MongoError(Code.BAD_VALUE, "Must specify at least one field to update in updateRole")
     collection = await store.ready(ROLES)
     document = _existing(store, role, update=True)
     if "privileges" in args:
@@ -140,9 +137,7 @@ async def change_privileges(request: Request) -> Reply:
     """Grant privileges to a role, or take them back."""
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["privileges"]:
-        raise MongoError(
-            Code.BAD_VALUE, f'{kind} command requires a non-empty "privileges" array'
-        )
+        raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "privileges" array')
     changed = read_privileges(request.args["privileges"])
     collection = await store.ready(ROLES)
     document = _existing(store, role)
@@ -199,11 +194,14 @@ async def roles_info(request: Request) -> Reply:
     shows = args.get("showPrivileges")
     if shows == "asUserFragment":
         found = granted(names or (), store.role)
-        return {"userFragment": {
-            "roles": role_rows(names or ()), "inheritedRoles": role_rows(found.roles),
-            "inheritedPrivileges": describe(found.privileges),
-            "inheritedAuthenticationRestrictions": found.restrictions,
-        }}
+        return {
+            "userFragment": {
+                "roles": role_rows(names or ()),
+                "inheritedRoles": role_rows(found.roles),
+                "inheritedPrivileges": describe(found.privileges),
+                "inheritedAuthenticationRestrictions": found.restrictions,
+            }
+        }
     if names is None:
         everywhere = type(request.target) is dict
         made = store.all(ROLES, None if everywhere else request.db)
@@ -216,17 +214,26 @@ async def roles_info(request: Request) -> Reply:
 
 def _shown(store: AccountStore, role: Name, args: Document) -> Document | None:
     builtin = builtin_role(*role)
-    document: Document | None = store.role(role) if builtin is None else {
-        "role": role.name, "db": role.db, "isBuiltin": True, "roles": [],
-        "privileges": describe(builtin),
-    }
+    document: Document | None = (
+        store.role(role)
+        if builtin is None
+        else {
+            "role": role.name,
+            "db": role.db,
+            "isBuiltin": True,
+            "roles": [],
+            "privileges": describe(builtin),
+        }
+    )
     if document is None:
         return None
     own: list[Any] = document.pop("privileges")
     restrictions = document.pop("authenticationRestrictions", [])
     found: Granted = granted(names_in(document), store.role)
     row: Document = {
-        **document, "isBuiltin": builtin is not None, "inheritedRoles": role_rows(found.roles),
+        **document,
+        "isBuiltin": builtin is not None,
+        "inheritedRoles": role_rows(found.roles),
     }
     if args.get("showPrivileges"):
         whole = merge((read_privileges(own) if own else {}, found.privileges))
@@ -248,7 +255,10 @@ _RESTRICTIONS: Final = Field("authenticationRestrictions", "array")
 COMMANDS = (
     _row("createRole", create_role, "Make a role.", _PRIVILEGES, _ROLES, _RESTRICTIONS),
     Command(
-        "dropAllRolesFromDatabase", drop_all_roles, writes=True, write_concern=True,
+        "dropAllRolesFromDatabase",
+        drop_all_roles,
+        writes=True,
+        write_concern=True,
         help="Remove the roles of a database.",
     ),
     _row("dropRole", drop_role, "Remove a role."),
@@ -257,15 +267,22 @@ COMMANDS = (
     _row("revokePrivilegesFromRole", change_privileges, "Let a role do less.", _PRIVILEGES),
     _row("revokeRolesFromRole", change_roles, "Take back what others have.", _ROLES),
     Command(
-        "rolesInfo", roles_info, (
+        "rolesInfo",
+        roles_info,
+        (
             Field("showAuthenticationRestrictions", "safe bool"),
             Field("showBuiltinRoles", "safe bool"),
             Field("showPrivileges"),
         ),
-        read_concern=True, help="Tell of roles.",
+        read_concern=True,
+        help="Tell of roles.",
     ),
     _row(
-        "updateRole", update_role, "Change a role.", Field("privileges", "objects"),
-        Field("roles", "array"), _RESTRICTIONS,
+        "updateRole",
+        update_role,
+        "Change a role.",
+        Field("privileges", "objects"),
+        Field("roles", "array"),
+        _RESTRICTIONS,
     ),
 )

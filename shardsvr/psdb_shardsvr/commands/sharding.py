@@ -36,8 +36,13 @@ async def move_range(request: Request) -> Reply:
     """Move a range to another shard; one that is under way already is joined."""
     state, args = member_of(request).sharding, request.args
     document: Document = {
-        "_id": args["id"], "ns": args["ns"], "uuid": bytes(args["uuid"]), "range": args["range"],
-        "keyPattern": args["keyPattern"], "toShard": args["toShard"], "toHost": args["toHost"],
+        "_id": args["id"],
+        "ns": args["ns"],
+        "uuid": bytes(args["uuid"]),
+        "range": args["range"],
+        "keyPattern": args["keyPattern"],
+        "toShard": args["toShard"],
+        "toHost": args["toHost"],
     } | {key: args[key] for key in ("bytesMax", "forceJumbo") if key in args}
     await recipient.settle_incoming(state)
     running = state.donating
@@ -152,7 +157,9 @@ async def drop_part(request: Request) -> Reply:
         await member.cursors.fail(ns, dropped(collection))
     await state.records.write(
         remove=[
-            (names.COLLECTIONS, ns), (names.DELETED, ns), (names.KEYS, ns),
+            (names.COLLECTIONS, ns),
+            (names.DELETED, ns),
+            (names.KEYS, ns),
             *((names.DELETIONS, task["_id"]) for task in state.tasks(ns)),
         ]
     )
@@ -163,10 +170,15 @@ async def drop_database_part(request: Request) -> Reply:
     """Drop what is here of a database, and its version, while its drop is going on."""
     member, db = member_of(request), request.args["database"]
     state, found = member.sharding, member.engine.collections(db)
-    reply = await state.config.command("admin", {
-        "_configsvrGetOwnership": 1, "ns": db, "shard": member.shard_name,
-        "id": request.args["id"],
-    })
+    reply = await state.config.command(
+        "admin",
+        {
+            "_configsvrGetOwnership": 1,
+            "ns": db,
+            "shard": member.shard_name,
+            "id": request.args["id"],
+        },
+    )
     if reply.get("outcome") is not None:
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this drop of database {db} is over"
@@ -203,15 +215,17 @@ async def describe_part(request: Request) -> Reply:
     if collection is None:
         return {"exists": False}
     if collection.is_view:
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"Namespace {collection.ns} is a view"
-        )
+        raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"Namespace {collection.ns} is a view")
     multikey = [index.name for index in collection.indexes.values() if index.multikey]
     return {
-        "exists": True, "uuid": collection.uuid, "options": collection.options,
+        "exists": True,
+        "uuid": collection.uuid,
+        "options": collection.options,
         "indexes": [index.spec for index in collection.indexes.values()],
-        "multikey": multikey, "count": Int64(collection.count),
-        "size": Int64(collection.data_size_bytes), "building": list(collection.building),
+        "multikey": multikey,
+        "count": Int64(collection.count),
+        "size": Int64(collection.data_size_bytes),
+        "building": list(collection.building),
     }
 
 
@@ -219,9 +233,7 @@ def _collection(request: Request, *, required: bool = True) -> Collection | None
     db, name = split_namespace(request.args["ns"])
     collection = member_of(request).engine.collection(db, name)
     if collection is None and required:
-        raise MongoError(
-            Code.NAMESPACE_NOT_FOUND, f"Collection [{request.args['ns']}] not found."
-        )
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Collection [{request.args['ns']}] not found.")
     return collection
 
 
@@ -236,8 +248,7 @@ async def range_size(request: Request) -> Reply:
     if collection is None:
         return {"size": Int64(0), "count": Int64(0)}
     size, count = await cloning.size_of(
-        collection, *_range(request.args), request.op.checkpoint,
-        enough=request.args.get("enough"),
+        collection, *_range(request.args), request.op.checkpoint, enough=request.args.get("enough")
     )
     return {"size": Int64(size), "count": Int64(count)}
 
@@ -248,10 +259,16 @@ async def auto_split(request: Request) -> Reply:
     if collection is None:
         return {"splitKeys": []}
     args = request.args
-    return {"splitKeys": await cloning.split_points(
-        collection, *_range(args), bytes_max=args["bytesMax"], documents_max=None,
-        points_max=args.get("limit"), pause=request.op.checkpoint,
-    )}
+    return {
+        "splitKeys": await cloning.split_points(
+            collection,
+            *_range(args),
+            bytes_max=args["bytesMax"],
+            documents_max=None,
+            points_max=args.get("limit"),
+            pause=request.op.checkpoint,
+        )
+    }
 
 
 async def median(request: Request) -> Reply:
@@ -261,8 +278,14 @@ async def median(request: Request) -> Reply:
     pattern, low, high = _range(request.args)
     _size, count = await cloning.size_of(collection, pattern, low, high, request.op.checkpoint)
     points = await cloning.split_points(
-        collection, pattern, low, high, bytes_max=2**62, documents_max=max(1, count // 2),
-        points_max=1, pause=request.op.checkpoint,
+        collection,
+        pattern,
+        low,
+        high,
+        bytes_max=2**62,
+        documents_max=max(1, count // 2),
+        points_max=1,
+        pause=request.op.checkpoint,
     )
     found = [point for point in points if pattern.bound_key(point) > low]
     return {"median": found[0] if found else None}
@@ -283,12 +306,16 @@ async def split_vector(request: Request) -> Reply:
         limit = max(1, collection.data_size_bytes // 2)
     elif not limit:
         raise MongoError(
-            Code.INVALID_OPTIONS, "need to specify the desired max chunk size (maxChunkSize or "
-            "maxChunkSizeBytes)",
+            Code.INVALID_OPTIONS,
+            "need to specify the desired max chunk size (maxChunkSize or maxChunkSizeBytes)",
         )
     points = await cloning.split_points(
-        collection, pattern, pattern.bound_key(low), pattern.bound_key(high),
-        bytes_max=limit, documents_max=args.get("maxChunkObjects", 250_000),
+        collection,
+        pattern,
+        pattern.bound_key(low),
+        pattern.bound_key(high),
+        bytes_max=limit,
+        documents_max=args.get("maxChunkObjects", 250_000),
         points_max=1 if args.get("force") else args.get("maxSplitPoints"),
         pause=request.op.checkpoint,
     )
@@ -333,12 +360,12 @@ async def sharding_state(request: Request) -> Reply:
         return {"enabled": False}
     versions: Document = {}
     for row in member.sharding.records.all(names.COLLECTIONS):
-        versions[row["_id"]] = {
-            "placementVersion": row["version"], "timestamp": row["timestamp"],
-        }
+        versions[row["_id"]] = {"placementVersion": row["version"], "timestamp": row["timestamp"]}
     return {
-        "enabled": True, "configServer": member.config_host or "",
-        "shardName": member.shard_name, "versions": versions,
+        "enabled": True,
+        "configServer": member.config_host or "",
+        "shardName": member.shard_name,
+        "versions": versions,
     }
 
 
@@ -356,16 +383,22 @@ async def orphans(request: Request) -> Reply:
         for task in member.sharding.tasks(row["_id"]):
             key = own.pattern.bound_key
             some, found = await cloning.size_of(
-                collection, own.pattern, key(task["range"]["min"]), key(task["range"]["max"]),
+                collection,
+                own.pattern,
+                key(task["range"]["min"]),
+                key(task["range"]["max"]),
                 request.op.checkpoint,
             )
             size, count = size + some, count + found
-        rows.append({
-            "ns": row["_id"], "numOrphanedDocs": Int64(count),
-            "numOwnedDocuments": Int64(collection.count - count),
-            "ownedSizeBytes": Int64(collection.data_size_bytes - size),
-            "orphanedSizeBytes": Int64(size),
-        })
+        rows.append(
+            {
+                "ns": row["_id"],
+                "numOrphanedDocs": Int64(count),
+                "numOwnedDocuments": Int64(collection.count - count),
+                "ownedSizeBytes": Int64(collection.data_size_bytes - size),
+                "orphanedSizeBytes": Int64(size),
+            }
+        )
     return {"collections": rows}
 
 
@@ -381,8 +414,13 @@ async def find_for_write(request: Request) -> Reply:
     if writer_of(request).result(0) is not None:
         return {"executed": True}
     selection = selections.compile_selection(
-        request, name, args["filter"], collation=args.get("collation"), hint=args.get("hint"),
-        sort=args.get("sort"), let=args.get("let"),
+        request,
+        name,
+        args["filter"],
+        collation=args.get("collation"),
+        hint=args.get("hint"),
+        sort=args.get("sort"),
+        let=args.get("let"),
     )
     collection = member_of(request).collection(request.op, request.db, name)
     if collection is None:
@@ -406,97 +444,193 @@ _BOUNDS: Final = (
 def internal(name: str, run: Any, fields: tuple[Field, ...], text: str) -> Command:
     """Make the row of a command that other servers send to a shard's primary."""
     return Command(
-        name, run, fields, target="any", admin_only=True, writes=True, help=f"Internal: {text}.",
+        name, run, fields, target="any", admin_only=True, writes=True, help=f"Internal: {text}."
     )
 
 
 COMMANDS = (
-    internal("_shardsvrAutoSplit", auto_split, (
-        _NS, *_BOUNDS, Field("bytesMax", "int", required=True), Field("limit", "int"),
-    ), "bounds that cut a range"),
-    internal("_shardsvrArrive", arrive, (
-        _ID, Field("database", "string", required=True), Field("step", "string", required=True),
-        Field("sharded", "array"),
-    ), "a database moves here"),
-    internal("_shardsvrBlock", block, (_ID, _NS), "close a section"),
-    internal("_shardsvrCloneDatabase", clone_database, (
-        _ID, Field("database", "string", required=True),
-        Field("toHost", "string", required=True), Field("sharded", "array", required=True),
-    ), "copy a database to its new primary shard"),
     internal(
-        "_shardsvrDescribePart", describe_part, (_NS, Field("settled", "bool")),
+        "_shardsvrAutoSplit",
+        auto_split,
+        (_NS, *_BOUNDS, Field("bytesMax", "int", required=True), Field("limit", "int")),
+        "bounds that cut a range",
+    ),
+    internal(
+        "_shardsvrArrive",
+        arrive,
+        (
+            _ID,
+            Field("database", "string", required=True),
+            Field("step", "string", required=True),
+            Field("sharded", "array"),
+        ),
+        "a database moves here",
+    ),
+    internal("_shardsvrBlock", block, (_ID, _NS), "close a section"),
+    internal(
+        "_shardsvrCloneDatabase",
+        clone_database,
+        (
+            _ID,
+            Field("database", "string", required=True),
+            Field("toHost", "string", required=True),
+            Field("sharded", "array", required=True),
+        ),
+        "copy a database to its new primary shard",
+    ),
+    internal(
+        "_shardsvrDescribePart",
+        describe_part,
+        (_NS, Field("settled", "bool")),
         "what a collection looks like",
     ),
     internal(
-        "_shardsvrDropDatabasePart", drop_database_part,
-        (_ID, Field("database", "string", required=True)), "drop what is here of a database",
+        "_shardsvrDropDatabasePart",
+        drop_database_part,
+        (_ID, Field("database", "string", required=True)),
+        "drop what is here of a database",
     ),
     internal(
-        "_shardsvrDropPart", drop_part, (_NS, Field("uuid", "uuid")), "drop a collection's part",
+        "_shardsvrDropPart", drop_part, (_NS, Field("uuid", "uuid")), "drop a collection's part"
     ),
     Command(
-        "_shardsvrFindForWrite", find_for_write,
+        "_shardsvrFindForWrite",
+        find_for_write,
         (
-            Field("filter", "object", required=True), Field("sort", "object"),
-            Field("collation", "object"), Field("hint", "hint"), Field("let", "object"),
+            Field("filter", "object", required=True),
+            Field("sort", "object"),
+            Field("collation", "object"),
+            Field("hint", "hint"),
+            Field("let", "object"),
         ),
-        writes=True, retryable=True, help="Internal: the document that a write is to hit.",
+        writes=True,
+        retryable=True,
+        help="Internal: the document that a write is to hit.",
     ),
-    internal("_shardsvrMakePart", make_part, (
-        _NS, _UUID, Field("options", "object", required=True),
-        Field("indexes", "objects", required=True), Field("id", "uuid"),
-    ), "make a collection's part"),
+    internal(
+        "_shardsvrMakePart",
+        make_part,
+        (
+            _NS,
+            _UUID,
+            Field("options", "object", required=True),
+            Field("indexes", "objects", required=True),
+            Field("id", "uuid"),
+        ),
+        "make a collection's part",
+    ),
     internal("_shardsvrMedian", median, (_NS, *_BOUNDS), "the middle of a range"),
-    internal("_shardsvrMoveRange", move_range, (
-        _ID, _NS, _UUID, Field("range", "object", required=True),
-        Field("keyPattern", "object", required=True), Field("toShard", "string", required=True),
-        Field("toHost", "string", required=True), Field("bytesMax", "int"),
-        Field("forceJumbo", "bool"), Field("waitForDelete", "bool"),
-    ), "move a range to another shard"),
+    internal(
+        "_shardsvrMoveRange",
+        move_range,
+        (
+            _ID,
+            _NS,
+            _UUID,
+            Field("range", "object", required=True),
+            Field("keyPattern", "object", required=True),
+            Field("toShard", "string", required=True),
+            Field("toHost", "string", required=True),
+            Field("bytesMax", "int"),
+            Field("forceJumbo", "bool"),
+            Field("waitForDelete", "bool"),
+        ),
+        "move a range to another shard",
+    ),
     internal("_shardsvrOrphans", orphans, (), "documents owned and not"),
     internal(
-        "_shardsvrPassTime", pass_time, (Field("time", "timestamp", required=True),),
+        "_shardsvrPassTime",
+        pass_time,
+        (Field("time", "timestamp", required=True),),
         "let the log pass a time",
     ),
-    internal("_shardsvrRangeSize", range_size, (_NS, *_BOUNDS, Field("enough", "int")),
-              "bytes of a range"),
-    internal("_shardsvrReceiveBatch", receive_batch, (
-        _ID, Field("documents", "any", required=True), Field("removed", "objects", required=True),
-        Field("sessions", "objects", required=True), Field("origins", "array"),
-    ), "take documents of a range"),
-    internal("_shardsvrReceiveEnd", receive_end, (
-        _ID, _NS, Field("committed", "bool", required=True),
-    ), "how a migration ended"),
-    internal("_shardsvrReceiveStart", receive_start, (
-        _ID, _NS, _UUID, Field("options", "object", required=True),
-        Field("indexes", "objects", required=True), Field("key", "object", required=True),
-        Field("range", "object", required=True), Field("fromShard", "string", required=True),
-        Field("epoch", "any", required=True), Field("timestamp", "timestamp", required=True),
-    ), "begin to take a range"),
-    internal("_shardsvrRefresh", refresh, (Field("namespaces", "array", required=True),),
-              "ask the config server what is owned"),
-    internal("_shardsvrTakeCopies", take_copies, (
-        _ID, _NS, Field("documents", "any"), Field("sessions", "objects"),
-    ), "take documents of a collection"),
+    internal(
+        "_shardsvrRangeSize",
+        range_size,
+        (_NS, *_BOUNDS, Field("enough", "int")),
+        "bytes of a range",
+    ),
+    internal(
+        "_shardsvrReceiveBatch",
+        receive_batch,
+        (
+            _ID,
+            Field("documents", "any", required=True),
+            Field("removed", "objects", required=True),
+            Field("sessions", "objects", required=True),
+            Field("origins", "array"),
+        ),
+        "take documents of a range",
+    ),
+    internal(
+        "_shardsvrReceiveEnd",
+        receive_end,
+        (_ID, _NS, Field("committed", "bool", required=True)),
+        "how a migration ended",
+    ),
+    internal(
+        "_shardsvrReceiveStart",
+        receive_start,
+        (
+            _ID,
+            _NS,
+            _UUID,
+            Field("options", "object", required=True),
+            Field("indexes", "objects", required=True),
+            Field("key", "object", required=True),
+            Field("range", "object", required=True),
+            Field("fromShard", "string", required=True),
+            Field("epoch", "any", required=True),
+            Field("timestamp", "timestamp", required=True),
+        ),
+        "begin to take a range",
+    ),
+    internal(
+        "_shardsvrRefresh",
+        refresh,
+        (Field("namespaces", "array", required=True),),
+        "ask the config server what is owned",
+    ),
+    internal(
+        "_shardsvrTakeCopies",
+        take_copies,
+        (_ID, _NS, Field("documents", "any"), Field("sessions", "objects")),
+        "take documents of a collection",
+    ),
     internal("_shardsvrUnblock", unblock, (_ID, _NS), "open a section"),
     Command(
-        "cleanupOrphaned", cleanup_orphaned,
-        (Field("startingFromKey", "object"),), target="string", admin_only=True, writes=True,
-        write_concern=True, help="Wait until documents of other shards are deleted here.",
+        "cleanupOrphaned",
+        cleanup_orphaned,
+        (Field("startingFromKey", "object"),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Wait until documents of other shards are deleted here.",
     ),
     Command(
-        "getShardVersion", get_shard_version, (Field("fullMetadata", "bool"),), target="string",
-        admin_only=True, help="The shard's version of a collection.",
+        "getShardVersion",
+        get_shard_version,
+        (Field("fullMetadata", "bool"),),
+        target="string",
+        admin_only=True,
+        help="The shard's version of a collection.",
     ),
     Command("shardingState", sharding_state, admin_only=True, help="Of what this is a shard."),
     Command(
-        "splitVector", split_vector,
+        "splitVector",
+        split_vector,
         (
-            Field("keyPattern", "object", required=True), Field("min", "object"),
-            Field("max", "object"), Field("maxChunkSize", "number"),
-            Field("maxChunkSizeBytes", "int"), Field("maxSplitPoints", "int"),
-            Field("maxChunkObjects", "int"), Field("force", "bool"),
+            Field("keyPattern", "object", required=True),
+            Field("min", "object"),
+            Field("max", "object"),
+            Field("maxChunkSize", "number"),
+            Field("maxChunkSizeBytes", "int"),
+            Field("maxSplitPoints", "int"),
+            Field("maxChunkObjects", "int"),
+            Field("force", "bool"),
         ),
-        target="string", help="Propose bounds for chunks.",
+        target="string",
+        help="Propose bounds for chunks.",
     ),
 )

@@ -43,8 +43,15 @@ def storage_stats(collection: Collection | None, scale: int) -> Document:
     """Return the `storageStats` of a collection; zeros for one that does not exist."""
     if collection is None:
         return {
-            "size": 0, "count": 0, "numOrphanDocs": 0, "storageSize": 0, "totalIndexSize": 0,
-            "totalSize": 0, "nindexes": 0, "indexSizes": {}, "scaleFactor": scale,
+            "size": 0,
+            "count": 0,
+            "numOrphanDocs": 0,
+            "storageSize": 0,
+            "totalIndexSize": 0,
+            "totalSize": 0,
+            "nindexes": 0,
+            "indexSizes": {},
+            "scaleFactor": scale,
         }
     if collection.is_view:
         raise not_on_view(collection)
@@ -122,7 +129,8 @@ async def db_stats(request: Request) -> Reply:
     if request.args.get("freeStorage"):
         free = sum(free_bytes(collection) for collection in stored)
         reply |= {
-            "freeStorageSize": free / scale, "indexFreeStorageSize": 0.0,
+            "freeStorageSize": free / scale,
+            "indexFreeStorageSize": 0.0,
             "totalFreeStorageSize": free / scale,
         }
     used, total = disk_space(member_of(request).engine)
@@ -148,8 +156,11 @@ async def data_size(request: Request) -> Reply:
     else:
         size, count = collection.data_size_bytes, collection.count
     return {
-        "size": Int64(size), "numObjects": Int64(count),
-        "millis": Int64(int((clock.monotonic() - began) * 1000)), "estimate": estimate, **reply,
+        "size": Int64(size),
+        "numObjects": Int64(count),
+        "millis": Int64(int((clock.monotonic() - began) * 1000)),
+        "estimate": estimate,
+        **reply,
     }
 
 
@@ -157,9 +168,7 @@ def _measured(request: Request) -> Collection | None:
     """Return the collection that `dataSize` names as `database.collection`, None without one."""
     db, _, name = request.target.partition(".")
     if not db or not name:
-        raise MongoError(
-            Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name"
-        )
+        raise MongoError(Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name")
     collection = member_of(request).engine.collection(*split_namespace(request.target))
     if collection is not None and collection.is_view:
         raise not_on_view(collection)
@@ -193,28 +202,39 @@ async def _size_of_range(request: Request, collection: Collection) -> tuple[int,
     args = request.args
     pattern = check_pattern(args.get("keyPattern") or dict.fromkeys(args["min"], 1))
     if shard_index(collection, pattern) is None:
-        raise MongoError(
-            Code.OPERATION_FAILED, "couldn't find valid index containing key pattern"
-        )
+        raise MongoError(Code.OPERATION_FAILED, "couldn't find valid index containing key pattern")
     low, high = pattern.bound_key(args["min"]), pattern.bound_key(args["max"])
     return await size_of(collection, pattern, low, high, request.op.checkpoint)
 
 
 COMMANDS = (
     Command(
-        "collStats", coll_stats, (Field("scale", "int"),), secondary_ok=False,
+        "collStats",
+        coll_stats,
+        (Field("scale", "int"),),
+        secondary_ok=False,
         help="Sizes of a collection.",
     ),
     Command(
-        "dataSize", data_size,
+        "dataSize",
+        data_size,
         (
-            Field("keyPattern", "object"), Field("min", "object"), Field("max", "object"),
-            Field("maxSize", "int"), Field("maxObjects", "int"), Field("estimate", "safe bool"),
+            Field("keyPattern", "object"),
+            Field("min", "object"),
+            Field("max", "object"),
+            Field("maxSize", "int"),
+            Field("maxObjects", "int"),
+            Field("estimate", "safe bool"),
         ),
-        target="text", secondary_ok=False, help="Size of a collection's documents.",
+        target="text",
+        secondary_ok=False,
+        help="Size of a collection's documents.",
     ),
     Command(
-        "dbStats", db_stats, (Field("scale", "int"), Field("freeStorage", "safe bool")),
-        secondary_ok=False, help="Sizes of a database.",
+        "dbStats",
+        db_stats,
+        (Field("scale", "int"), Field("freeStorage", "safe bool")),
+        secondary_ok=False,
+        help="Sizes of a database.",
     ),
 )

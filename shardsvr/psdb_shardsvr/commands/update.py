@@ -87,7 +87,9 @@ async def update(request: Request) -> Reply:
 def _counts(result: UpdateResult) -> Document:
     upserted = result.upserted_id is not MISSING
     return {
-        "nMatched": result.matched, "nModified": result.modified, "nUpserted": int(upserted),
+        "nMatched": result.matched,
+        "nModified": result.modified,
+        "nUpserted": int(upserted),
         **({"upsert": True} if upserted else {}),
     }
 
@@ -119,9 +121,15 @@ async def run_statement(
     if multi and statement.get("sort"):
         raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify sort with multi=true")
     selection = selections.compile_selection(
-        request, name, statement["q"], collation=statement.get("collation"),
-        hint=statement.get("hint"), sort=statement.get("sort"), let=let,
-        variables=tuple(statement.get("c", ())), multi=multi,
+        request,
+        name,
+        statement["q"],
+        collation=statement.get("collation"),
+        hint=statement.get("hint"),
+        sort=statement.get("sort"),
+        let=let,
+        variables=tuple(statement.get("c", ())),
+        multi=multi,
     )
     selection.env.update(statement.get("c", {}))
     compiled = updates.compile_update_statement(
@@ -132,8 +140,14 @@ async def run_statement(
             Code.FAILED_TO_PARSE, "multi update is not supported for replacement-style update"
         )
     result = await updates.update_statement(
-        request, name, selection, compiled, multi=multi,
-        upsert=statement.get("upsert", False), writer=writer, index=index,
+        request,
+        name,
+        selection,
+        compiled,
+        multi=multi,
+        upsert=statement.get("upsert", False),
+        writer=writer,
+        index=index,
         validate=not request.args.get("bypassDocumentValidation", False),
     )
     upserted = result.upserted_id is not MISSING
@@ -143,7 +157,8 @@ async def run_statement(
 
 COMMANDS = (
     Command(
-        "update", update,
+        "update",
+        update,
         (
             Field("updates", "objects", required=True),
             Field("ordered", "bool"),
@@ -152,7 +167,10 @@ COMMANDS = (
             Field("bypassEmptyTsReplacement", "bool, not null"),
             Field("let", "object"),
         ),
-        writes=True, write_concern=True, api_v1=True, retryable=True,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
         help="Update documents.",
     ),
 )

@@ -51,9 +51,7 @@ def _mechanisms(args: Document) -> list[str]:
         if name not in scram.MECHANISMS:
             raise MongoError(Code.BAD_VALUE, f"Unknown auth mechanism '{name}'")
     if scram.SHA_256 in mechanisms and not digested:
-        raise MongoError(
-            Code.BAD_VALUE, "Use of SCRAM-SHA-256 requires undigested passwords"
-        )
+        raise MongoError(Code.BAD_VALUE, "Use of SCRAM-SHA-256 requires undigested passwords")
     return list(mechanisms)
 
 
@@ -83,17 +81,19 @@ async def create_user(request: Request) -> Reply:
         raise MongoError(Code.BAD_VALUE, "Cannot create users in the local database")
     if request.db == EXTERNAL and "pwd" in args:
         raise MongoError(
-            Code.BAD_VALUE,
-            "Cannot set the password for users defined on the '$external' database",
+            Code.BAD_VALUE, "Cannot set the password for users defined on the '$external' database"
         )
     if request.db != EXTERNAL and "pwd" not in args:
         raise MongoError(Code.BAD_VALUE, _NOT_EXTERNAL)
-    secret = {"external": True} if request.db == EXTERNAL else _credentials(
-        request.node, name, args
+    secret = (
+        {"external": True} if request.db == EXTERNAL else _credentials(request.node, name, args)
     )
     document: Document = {
-        "_id": name.identifier, "userId": Binary(request.node.world.secrets(16), 4),
-        "user": name.name, "db": name.db, "credentials": secret,
+        "_id": name.identifier,
+        "userId": Binary(request.node.world.secrets(16), 4),
+        "user": name.name,
+        "db": name.db,
+        "credentials": secret,
     }
     if "customData" in args:
         document["customData"] = args["customData"]
@@ -115,9 +115,7 @@ async def update_user(request: Request) -> Reply:
     name = Name(request.db, request.target)
     given = {"pwd", "roles", "customData", "authenticationRestrictions", "mechanisms"} & set(args)
     if not given:
-        raise MongoError(
-            Code.BAD_VALUE, "Must specify at least one field to update in updateUser"
-        )
+        raise MongoError(Code.BAD_VALUE, "Must specify at least one field to update in updateUser")
     if "mechanisms" in args and "pwd" not in args:
         _keep_only(store, name, _mechanisms(args))
     secret = _credentials(request.node, name, args) if "pwd" in args else None
@@ -264,37 +262,62 @@ _SECRET: Final = (
 
 COMMANDS = (
     Command(
-        "createUser", create_user, (*_SECRET, _ROLES), target="text", writes=True,
-        write_concern=True, help="Make a user.",
+        "createUser",
+        create_user,
+        (*_SECRET, _ROLES),
+        target="text",
+        writes=True,
+        write_concern=True,
+        help="Make a user.",
     ),
     Command(
-        "dropAllUsersFromDatabase", drop_all_users, writes=True, write_concern=True,
+        "dropAllUsersFromDatabase",
+        drop_all_users,
+        writes=True,
+        write_concern=True,
         help="Remove the users of a database.",
     ),
     Command(
-        "dropUser", drop_user, target="text", writes=True, write_concern=True,
-        help="Remove a user.",
+        "dropUser", drop_user, target="text", writes=True, write_concern=True, help="Remove a user."
     ),
     Command(
-        "grantRolesToUser", change_roles, (_ROLES,), target="text", writes=True,
-        write_concern=True, help="Let a user do more.",
+        "grantRolesToUser",
+        change_roles,
+        (_ROLES,),
+        target="text",
+        writes=True,
+        write_concern=True,
+        help="Let a user do more.",
     ),
     Command(
-        "revokeRolesFromUser", change_roles, (_ROLES,), target="text", writes=True,
-        write_concern=True, help="Let a user do less.",
+        "revokeRolesFromUser",
+        change_roles,
+        (_ROLES,),
+        target="text",
+        writes=True,
+        write_concern=True,
+        help="Let a user do less.",
     ),
     Command(
-        "updateUser", update_user, (*_SECRET, Field("roles", "array")), target="text",
-        writes=True, write_concern=True, help="Change a user.",
+        "updateUser",
+        update_user,
+        (*_SECRET, Field("roles", "array")),
+        target="text",
+        writes=True,
+        write_concern=True,
+        help="Change a user.",
     ),
     Command(
-        "usersInfo", users_info, (
+        "usersInfo",
+        users_info,
+        (
             Field("showAuthenticationRestrictions", "safe bool"),
             Field("showCredentials", "safe bool"),
             Field("showCustomData", "safe bool"),
             Field("showPrivileges", "safe bool"),
             Field("filter", "object"),
         ),
-        read_concern=True, help="Tell of users.",
+        read_concern=True,
+        help="Tell of users.",
     ),
 )

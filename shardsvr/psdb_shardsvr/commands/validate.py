@@ -28,7 +28,9 @@ _ERRORS_MAX: Final = 20
 
 
 _APART: Final = (
-    ("background", "full"), ("background", "enforceFastCount"), ("background", "repair"),
+    ("background", "full"),
+    ("background", "enforceFastCount"),
+    ("background", "repair"),
     ("checkBSONConformance", "repair"),
 )
 """Options that do not go together."""
@@ -187,7 +189,8 @@ class Validation:
         collection = self.collection
         errors = [
             f"index {name}: {problem}"
-            for name, problems in self.problems.items() for problem in problems[:_ERRORS_MAX]
+            for name, problems in self.problems.items()
+            for problem in problems[:_ERRORS_MAX]
         ]
         errors += self.damage
         if self.unreadable:
@@ -235,13 +238,21 @@ async def validate(request: Request) -> Reply:
 
 
 _OPTIONS: Final = (
-    "background", "checkBSONConformance", "enforceFastCount", "fixMultikey", "full", "metadata",
+    "background",
+    "checkBSONConformance",
+    "enforceFastCount",
+    "fixMultikey",
+    "full",
+    "metadata",
     "repair",
 )
 
 COMMANDS = (
     Command(
-        "validate", validate, tuple(Field(name, "truth") for name in _OPTIONS), strict=False,
+        "validate",
+        validate,
+        tuple(Field(name, "truth") for name in _OPTIONS),
+        strict=False,
         target="collection",
         help="Check that a collection's records and indexes agree.",
     ),

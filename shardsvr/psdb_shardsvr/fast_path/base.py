@@ -96,7 +96,9 @@ class FastPathCommand:
         member = self.member
         engine, era, replica_set, lsid = member.engine, member.era, member.replica_set, known.lsid
         if (
-            member.profiler.active or member.fail_points.active or member.sharding.sections.closed
+            member.profiler.active
+            or member.fail_points.active
+            or member.sharding.sections.closed
             or not (replica_set is None or replica_set.admits(known.db))
             or not (lsid is None or lsid in member.sessions.last_use)
             or (self._router is not None and self._router.watches_requests)
@@ -174,7 +176,8 @@ class FastPathCommand:
             last = engine.sessions.get(lsid)
             ran = member.transactions.latest.get(lsid)
             if (
-                (last is not None and last.txn_number >= number) or member.era.end is None
+                (last is not None and last.txn_number >= number)
+                or member.era.end is None
                 or (ran is not None and (ran.number >= number or ran.is_open))
                 or lsid in member.steps.turns
             ):
@@ -182,8 +185,12 @@ class FastPathCommand:
         return True
 
     def _count(
-        self, known: RequestTemplate, connection: Connection, collection: Collection | None,
-        started: float, reply: bytes,
+        self,
+        known: RequestTemplate,
+        connection: Connection,
+        collection: Collection | None,
+        started: float,
+        reply: bytes,
     ) -> None:
         """Keep the books that `Node.finish` keeps, for the member and a router before it."""
         member, name = self.member, known.name

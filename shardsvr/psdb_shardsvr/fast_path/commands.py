@@ -85,9 +85,13 @@ class Find(FastPathCommand):
         if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
             return None
         raw, end = record.raw, self._end
-        return _CURSOR.pack(
-            b"\x03cursor", len(raw) + len(end) + 23, b"\x04firstBatch", len(raw) + 8, b"\x030"
-        ) + raw + end
+        return (
+            _CURSOR.pack(
+                b"\x03cursor", len(raw) + len(end) + 23, b"\x04firstBatch", len(raw) + 8, b"\x030"
+            )
+            + raw
+            + end
+        )
 
 
 class Insert(FastPathCommand):
@@ -108,8 +112,15 @@ class Insert(FastPathCommand):
         if document is None:
             raw, document = documents.prepare_insert(self.member, raw)
         elif self.is_unsharded and insert_alone(
-            engine.writer, engine.clock.next(wall_ms), wall_ms, collection, raw,
-            order.key(document["_id"]), line, session, acknowledge,
+            engine.writer,
+            engine.clock.next(wall_ms),
+            wall_ms,
+            collection,
+            raw,
+            order.key(document["_id"]),
+            line,
+            session,
+            acknowledge,
         ):
             return _INSERTED
         unit = engine.unit("insert", collection if self.is_unsharded else None)
@@ -140,7 +151,12 @@ class UpdateOne(FastPathCommand):
         return self.modify(collection, known, one.get("q"), one.get("u"))
 
     def modify(
-        self, collection: Collection, known: RequestTemplate, query: Any, spec: Any, *,
+        self,
+        collection: Collection,
+        known: RequestTemplate,
+        query: Any,
+        spec: Any,
+        *,
         wants_new: bool = False,
     ) -> bytes | None:
         """Change a document; return the elements of the reply, None where nothing changes."""
@@ -189,15 +205,22 @@ class FindAndModify(UpdateOne):
 
 
 _LANES: Final[dict[str, type[FastPathCommand]]] = {
-    "find": Find, "findAndModify": FindAndModify, "insert": Insert, "update": UpdateOne,
+    "find": Find,
+    "findAndModify": FindAndModify,
+    "insert": Insert,
+    "update": UpdateOne,
 }
 _IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
-    "_shardsvrDecideTransaction": Decide, "_shardsvrPrepareTransaction": Prepare,
-    "commitTransaction": Commit, "insert": StagedInsert,
+    "_shardsvrDecideTransaction": Decide,
+    "_shardsvrPrepareTransaction": Prepare,
+    "commitTransaction": Commit,
+    "insert": StagedInsert,
 }
 
 
-def open_fast_path(member: Member, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
+def open_fast_path(
+    member: Member, known: RequestTemplate, routed: Routed | None
+) -> FastPath | None:
     """Return the lane of a precedent; there is none to the server's own collections."""
     if known.db in ("admin", "config", "local") and known.name in _LANES:
         return None

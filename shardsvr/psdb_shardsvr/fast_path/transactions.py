@@ -87,9 +87,14 @@ class Ending(FastPathCommand):
         member, lsid, number = self.member, known.lsid, known.txn_number
         engine, replica_set = member.engine, member.replica_set
         if (
-            lsid is None or number is None or lsid in member.steps.turns
-            or member.profiler.active or member.fail_points.active or member.settings.any_set
-            or member.fsync_lock.locks or engine.writer.refusal is not None
+            lsid is None
+            or number is None
+            or lsid in member.steps.turns
+            or member.profiler.active
+            or member.fail_points.active
+            or member.settings.any_set
+            or member.fsync_lock.locks
+            or engine.writer.refusal is not None
             or not (replica_set is None or replica_set.admits(known.db))
         ):
             return None

@@ -32,7 +32,10 @@ _ENTRY_BYTES_MAX: Final = 64 * 1024
 """A command that takes more is shown cut, so that it cannot push out all others."""
 _WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})
 _KINDS: Final = {
-    "delete": "remove", "find": "query", "getMore": "getmore", "insert": "insert",
+    "delete": "remove",
+    "find": "query",
+    "getMore": "getmore",
+    "insert": "insert",
     "update": "update",
 }
 
@@ -168,9 +171,7 @@ def entries_of(
     """Return the entries of an operation: one, of updates and deletes one a statement."""
     tail = _tail(member, op)
     if op.statements:
-        return [
-            _statement(op, statement, raw) | tail for statement in op.statements
-        ]
+        return [_statement(op, statement, raw) | tail for statement in op.statements]
     entry: Document = {
         "op": op_kind(op.name),
         "ns": op.ns if "." in op.ns else f"{op.ns}.$cmd",
@@ -239,7 +240,10 @@ def mark(op: Operation) -> tuple[float, int, int] | None:
 
 
 def note(
-    op: Operation, begun: tuple[float, int, int] | None, command: Document, result: Document,
+    op: Operation,
+    begun: tuple[float, int, int] | None,
+    command: Document,
+    result: Document,
     error: MongoError | None = None,
 ) -> None:
     """Remember what a statement did.
@@ -292,9 +296,7 @@ def _statement(op: Operation, statement: Statement, raw: bytes | None) -> Docume
 def _error(error: BaseException) -> Document:
     if not isinstance(error, MongoError):
         return {"ok": 0.0, "errMsg": type(error).__name__, "errName": "InternalError", "errCode": 1}
-    return {
-        "ok": 0.0, "errMsg": error.message, "errName": error.code_name, "errCode": error.code,
-    }
+    return {"ok": 0.0, "errMsg": error.message, "errName": error.code_name, "errCode": error.code}
 
 
 def _reply(raw: bytes | None) -> Document:
@@ -311,4 +313,3 @@ def _tail(member: Member, op: Operation) -> Document:
         if name:
             tail["appName"] = name
     return tail | {"allUsers": [], "user": ""}
-

@@ -15,7 +15,10 @@ from psdb_server.diagnostics.counters import WRITES, kind_of
 
 _TOP: Final = ("queries", "getmore", "insert", "update", "remove", "commands")
 _TOP_FIELD: Final = {
-    "delete": "remove", "find": "queries", "getMore": "getmore", "insert": "insert",
+    "delete": "remove",
+    "find": "queries",
+    "getMore": "getmore",
+    "insert": "insert",
     "update": "update",
 }
 _HALVED_FROM: Final = 2048

@@ -47,9 +47,7 @@ class Aggregation:
 
     """
 
-    def __init__(
-        self, request: Request, name: str | None, spec: list[Any], args: Document
-    ) -> None:
+    def __init__(self, request: Request, name: str | None, spec: list[Any], args: Document) -> None:
         member = member_of(request)
         collection = member.collection(request.op, request.db, name) if name is not None else None
         collation = args.get("collation")
@@ -76,7 +74,10 @@ class Aggregation:
             collation, args.get("let"), api_strict=request.generic.api_strict, scripts=True
         )
         self.pipeline: Pipeline = compile_pipeline(
-            spec, context, database=request.db, collection=name,
+            spec,
+            context,
+            database=request.db,
+            collection=name,
             # What a router sends as a part of its own pipeline was checked there.
             place="internal" if args.get("fromRouter") else "top",
         )
@@ -87,14 +88,22 @@ class Aggregation:
             _check_score(self.pipeline)
         scope = member.sharding.versions.scope(request, name) if name is not None else None
         self.ports = Ports(
-            member, request.op, request.db, name, scope,
+            member,
+            request.op,
+            request.db,
+            name,
+            scope,
             validates=not args.get("bypassDocumentValidation", False),
         )
 
     def run(self) -> AsyncIterator[Batch]:
         """Start it."""
         return run_over(
-            self.ports, self.collection, self.pipeline, self.env, hint=self.args.get("hint"),
+            self.ports,
+            self.collection,
+            self.pipeline,
+            self.env,
+            hint=self.args.get("hint"),
             allow_disk_use=self.args.get(
                 "allowDiskUse", self.ports.member.parameters["allowDiskUseByDefault"]
             ),

@@ -78,9 +78,7 @@ def geo_index(collection: Collection | None, ns: str, key: str | None) -> str:
         return key
     # As in MongoDB the only 2d index goes before the only 2dsphere one.
     for kind in _KINDS:
-        found = [
-            index for index in ready_indexes(collection) if kind in index.key_pattern.values()
-        ]
+        found = [index for index in ready_indexes(collection) if kind in index.key_pattern.values()]
         if len(found) > 1:
             raise MongoError(
                 Code.INDEX_NOT_FOUND,

@@ -134,7 +134,9 @@ def merge_key(ports: Ports, target: MergeTarget) -> MergeKey:
     for index in [] if collection is None else collection.indexes.values():
         unique = index.unique or isinstance(index, IdIndex)
         if (
-            unique and sorted(index.key_pattern) == sorted(target.on) and index.partial is None
+            unique
+            and sorted(index.key_pattern) == sorted(target.on)
+            and index.partial is None
             and same_collation(index.collation, target.collation)
         ):
             return MergeKey(target.on, index.sparse)
@@ -209,9 +211,9 @@ class _Merge:
         self.collection = collection
         statement = self.statement
         if statement.kind == "insert":
-            self._insert(*documents.prepare_insert(
-                self.member, bson_codec.encode(statement.document)
-            ))
+            self._insert(
+                *documents.prepare_insert(self.member, bson_codec.encode(statement.document))
+            )
             return True
         record = None if self.collection is None else self._find(self.collection)
         if record is not None:
@@ -239,7 +241,8 @@ class _Merge:
         statement = self.statement
         spec = filled_update(
             {"u": statement.update, "c": statement.constants, "upsertSupplied": statement.supplied},
-            {}, self.member.clock,
+            {},
+            self.member.clock,
         )
         return compile_update(
             spec["u"], context, constants=spec["c"], upsert_supplied=statement.supplied

@@ -58,8 +58,14 @@ class Ports:
     """
 
     def __init__(
-        self, member: Member, op: Operation, db: str, collection: str | None,
-        scope: Scope | None = None, *, validates: bool = True,
+        self,
+        member: Member,
+        op: Operation,
+        db: str,
+        collection: str | None,
+        scope: Scope | None = None,
+        *,
+        validates: bool = True,
     ) -> None:
         self.member = member
         self.op = op
@@ -108,13 +114,9 @@ class Ports:
         self, name: str, spec: Any, database: str, collection: str | None
     ) -> AsyncIterator[Batch]:
         """Produce the documents of a stage that reads the server."""
-        rows = (
-            _SOURCES[name](self, spec, database, collection) if name in _SOURCES else None
-        )
+        rows = _SOURCES[name](self, spec, database, collection) if name in _SOURCES else None
         if rows is None:
-            raise MongoError(
-                Code.NOT_IMPLEMENTED, f"The stage {name} is not supported by PSDB yet"
-            )
+            raise MongoError(Code.NOT_IMPLEMENTED, f"The stage {name} is not supported by PSDB yet")
         if rows:
             yield rows
 
@@ -171,8 +173,12 @@ class Foreign:
                 raise not_the_views(collection)
             collection = ports.member.collection(ports.op, self._db, name)
             pipeline = compile_pipeline(
-                [*prefix, *pipeline.spec], pipeline.context.expressions, database=self._db,
-                collection=name, place=pipeline.context.place, depth=pipeline.context.depth,
+                [*prefix, *pipeline.spec],
+                pipeline.context.expressions,
+                database=self._db,
+                collection=name,
+                place=pipeline.context.place,
+                depth=pipeline.context.depth,
             )
         return run_over(ports, collection, pipeline, env)
 
@@ -200,8 +206,12 @@ class Foreign:
 def _serves(index: Any, path: str, collation: Collation | None) -> bool:
     first = next(iter(index.key_pattern.items()))
     return (
-        first[0] == path and first[1] in (1, -1) and not index.hidden and not index.sparse
-        and index.partial is None and same_collation(index.collation, collation)
+        first[0] == path
+        and first[1] in (1, -1)
+        and not index.hidden
+        and not index.sparse
+        and index.partial is None
+        and same_collation(index.collation, collation)
     )
 
 
@@ -209,7 +219,10 @@ _EMPTY: Final[Document] = {}
 
 
 async def scan(
-    ports: Ports, execution: Any, *, needs_fields: bool,
+    ports: Ports,
+    execution: Any,
+    *,
+    needs_fields: bool,
     meta: Callable[[Any], dict[str, Any]] | None = None,
     decoded: Callable[[list[Any]], Batch] = documents_of,
 ) -> AsyncIterator[Batch]:
@@ -241,8 +254,13 @@ async def nothing() -> AsyncIterator[Batch]:
 
 
 def run_over(
-    ports: Ports, collection: Collection | None, pipeline: Pipeline, env: Env, *,
-    hint: Any = None, allow_disk_use: bool = True,
+    ports: Ports,
+    collection: Collection | None,
+    pipeline: Pipeline,
+    env: Env,
+    *,
+    hint: Any = None,
+    allow_disk_use: bool = True,
 ) -> AsyncIterator[Batch]:
     """Run a pipeline over a collection, its leading match and sort done by the planner."""
     engine = pipeline.context.expressions.javascript
@@ -250,7 +268,9 @@ def run_over(
         assert isinstance(engine, Scripts)
         ports.scripts = engine
     run = Run(
-        ports, env, allow_disk_use=allow_disk_use,
+        ports,
+        env,
+        allow_disk_use=allow_disk_use,
         memory_bytes=ports.member.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"],
         scripted=engine is not None and engine.used,
     )
@@ -266,7 +286,9 @@ def run_over(
     execution = found.plan.open()
     ports.op.ran(execution)
     source = scan(
-        ports, execution, needs_fields=needed is None or bool(needed),
+        ports,
+        execution,
+        needs_fields=needed is None or bool(needed),
         meta=record_meta(found.plan, execution, found.wanted) if found.wanted else None,
         decoded=partial(collection.decoded, paths=None if found.near else needed),
     )
@@ -313,9 +335,9 @@ def plan_source(
     near = nearest_first(state.collection, pipeline, env)
     if near is not None:
         chosen = scope.guarded(near.filter) if scope is not None and guards else near.filter
-        plan = plan_query(Query(
-            state, chosen, env, hint=hint, limit=near.limit, collation=context.collation
-        ))
+        plan = plan_query(
+            Query(state, chosen, env, hint=hint, limit=near.limit, collation=context.collation)
+        )
         return PlannedSource(plan, near.at, near)
     chosen = leading.match.filter if leading.match is not None else compile_filter({}, context)
     if scope is not None and guards:
@@ -323,28 +345,35 @@ def plan_source(
     wanted = _wanted_of_records(pipeline)
     if wanted:
         # Not from an index alone: what is told of is a record.
-        plan = plan_query(Query(
-            state, chosen, env, hint=hint, collation=context.collation, meta=True
-        ))
+        plan = plan_query(
+            Query(state, chosen, env, hint=hint, collation=context.collation, meta=True)
+        )
         return PlannedSource(plan, leading.after_match, wanted=wanted)
     shown = shown_fields(pipeline, leading.after_match)
     if leading.sort is None:
         keys = group_keys(state, pipeline, chosen, env, hint, shown)
         if keys is not None:
             return PlannedSource(keys, leading.after_match)
-    plan = plan_query(Query(
-        state, chosen, env, hint=hint, collation=context.collation, projection=shown,
-        sort=leading.sort.sorter if leading.sort is not None else None,
-        limit=leading.limit if leading.sort is not None else None,
-    ))
+    plan = plan_query(
+        Query(
+            state,
+            chosen,
+            env,
+            hint=hint,
+            collation=context.collation,
+            projection=shown,
+            sort=leading.sort.sorter if leading.sort is not None else None,
+            limit=leading.limit if leading.sort is not None else None,
+        )
+    )
     if leading.sort is None:
         return PlannedSource(plan, leading.after_match)
     if plan.sorted_by_index:
         done = leading.after_match if leading.limit else leading.after_sort
         return PlannedSource(plan, done)
-    plain = plan_query(Query(
-        state, chosen, env, hint=hint, collation=context.collation, projection=shown
-    ))
+    plain = plan_query(
+        Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
+    )
     return PlannedSource(plain, leading.after_match)
 
 
@@ -385,8 +414,9 @@ def _coll_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Batch:
     if "queryExecStats" in spec:
         row["queryExecStats"] = {
             "collectionScans": {
-                "total": Int64(collection.scans), "nonTailable": Int64(collection.scans),
-            },
+                "total": Int64(collection.scans),
+                "nonTailable": Int64(collection.scans),
+            }
         }
     return [row]
 
@@ -426,14 +456,14 @@ def _current_op(ports: Ports, spec: Any, db: str, name: str | None) -> Batch:
             "$currentOp supports targetAllNodes parameter only for sharded clusters",
         )
     rows = operation_rows(ports.member, spec)
-    return own_rows(
-        ports.member, ports.op.connection, rows, everybodys=spec.get("allUsers")
-    )
+    return own_rows(ports.member, ports.op.connection, rows, everybodys=spec.get("allUsers"))
 
 
 def _local_sessions(ports: Ports, spec: Any, _db: str, _name: str | None) -> Batch:
     return own_rows(
-        ports.member, ports.op.connection, session_rows(ports.member, spec),
+        ports.member,
+        ports.op.connection,
+        session_rows(ports.member, spec),
         everybodys=spec.get("allUsers") or spec.get("users"),
     )
 
@@ -508,9 +538,7 @@ _SOURCES = {
 }
 
 
-async def encode_batches(
-    ports: Ports, batches: AsyncIterator[Batch]
-) -> AsyncIterator[list[bytes]]:
+async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIterator[list[bytes]]:
     """Encode a pipeline's batches for a cursor, never many bytes at once.
 
     Documents made by a pipeline may share what they hold: they are small in memory and many

@@ -39,8 +39,7 @@ def _is_within(path: str, paths: frozenset[str]) -> bool:
 
 
 def group_keys(
-    state: State, pipeline: Pipeline, chosen: Filter, env: Env, hint: Any,
-    shown: Projection | None,
+    state: State, pipeline: Pipeline, chosen: Filter, env: Env, hint: Any, shown: Projection | None
 ) -> Plan | None:
     """Plan the source of a `$group` that wants nothing but its keys, if an index may have them.
 
@@ -63,7 +62,9 @@ def group_keys(
 
 def _holds_all(index: Index, path: str) -> bool:
     return (
-        path in index.key_pattern and not index.multikey and not index.sparse
+        path in index.key_pattern
+        and not index.multikey
+        and not index.sparse
         and index.partial is None
     )
 

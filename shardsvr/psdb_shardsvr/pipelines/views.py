@@ -13,8 +13,14 @@ from psdb_shardsvr.pipelines.aggregation import Aggregation, PipelineSource
 from psdb_store.records.collection import Collection
 
 _NOT_ON_VIEWS: Final = (
-    "allowPartialResults", "awaitData", "max", "min", "noCursorTimeout", "returnKey",
-    "showRecordId", "tailable",
+    "allowPartialResults",
+    "awaitData",
+    "max",
+    "min",
+    "noCursorTimeout",
+    "returnKey",
+    "showRecordId",
+    "tailable",
 )
 
 

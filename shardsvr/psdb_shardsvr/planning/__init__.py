@@ -15,6 +15,14 @@ from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages_combine import SortOverflowError
 
 __all__ = [
-    "AnyExecution", "Execution", "Plan", "Query", "SortOverflowError", "next_records", "plan_query",
-    "put_aside", "split_natural", "whole_count",
+    "AnyExecution",
+    "Execution",
+    "Plan",
+    "Query",
+    "SortOverflowError",
+    "next_records",
+    "plan_query",
+    "put_aside",
+    "split_natural",
+    "whole_count",
 ]

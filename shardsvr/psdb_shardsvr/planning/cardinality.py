@@ -17,9 +17,7 @@ from psdb_shardsvr.planning.query import Query
 TIMES: Final = 3
 """A plan that looks at so many times the documents of another gives way to it."""
 _RANGES_MAX: Final = 64
-_PASSED: Final = (
-    nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip, nodes.Sort,
-)
+_PASSED: Final = (nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip, nodes.Sort)
 
 
 def better(

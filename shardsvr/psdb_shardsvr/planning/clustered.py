@@ -53,9 +53,7 @@ class ClusteredScan(Node, Struct, frozen=True):
         """Make the stages."""
         if self.bounds is None:
             query.collection.scans += 1
-        scan = stages.IndexScan(
-            query.state, self.index, self.ranges, reverse=self.reverse
-        )
+        scan = stages.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
         chosen = None if query.filter.is_trivial else Selector(query.filter, query.env)
         return stages.Fetch(scan, query.state, chosen)
 
@@ -72,8 +70,6 @@ def adapted(query: Query, candidate: Candidate) -> Candidate:
     if isinstance(node, nodes.Fetch) and isinstance(node.child, nodes.IndexScan):
         inner = node.child
         if inner.index is index:
-            scan = ClusteredScan(
-                index, node.filter, inner.ranges, inner.fields[0], inner.reverse
-            )
+            scan = ClusteredScan(index, node.filter, inner.ranges, inner.fields[0], inner.reverse)
             return replace(candidate, node=scan, access=None)
     return candidate

@@ -51,10 +51,7 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
             return [union]
     found = access_of(query, index, predicates, forced=True)
     if found is None:
-        raise MongoError(
-            Code.NO_QUERY_EXECUTION_PLANS,
-            PLANNER + "No query solutions",
-        )
+        raise MongoError(Code.NO_QUERY_EXECUTION_PLANS, PLANNER + "No query solutions")
     if query.count or query.distinct is not None:
         direct = keys_only.of_access(query, found)
         if direct is not None:

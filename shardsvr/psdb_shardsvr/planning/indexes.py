@@ -199,9 +199,7 @@ def fields_of(index: Index) -> tuple[IndexField, ...]:
     if not index.multikey:
         return fields
     masks = masks_of(index)
-    return tuple(
-        replace(field, mask=mask) for field, mask in zip(fields, masks, strict=True)
-    )
+    return tuple(replace(field, mask=mask) for field, mask in zip(fields, masks, strict=True))
 
 
 def _field(index: Index, name: str, direction: Any) -> IndexField:

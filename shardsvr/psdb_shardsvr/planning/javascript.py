@@ -91,7 +91,8 @@ class ScriptedExecution:
     def _select(self, records: list[Record], documents: list[Document]) -> list[Record]:
         matches, env = self._matches, self._query.env
         return [
-            record for record, document in zip(records, documents, strict=True)
+            record
+            for record, document in zip(records, documents, strict=True)
             if matches(document, env)
         ]
 

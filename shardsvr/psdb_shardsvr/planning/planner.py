@@ -58,8 +58,14 @@ def whole_count(plan: Plan) -> Plan:
 
 def _scripted(query: Query) -> Plan:
     inner = replace(
-        query, filter=query.filter.without_scripts(), projection=None, skip=0, limit=None,
-        count=False, distinct=None, meta=query.needs_meta,
+        query,
+        filter=query.filter.without_scripts(),
+        projection=None,
+        skip=0,
+        limit=None,
+        count=False,
+        distinct=None,
+        meta=query.needs_meta,
     )
     return ScriptedPlan(query, plan_query(inner))
 

@@ -55,9 +55,7 @@ def _near_accesses(query: Query, predicates: Predicates) -> list[Access]:
     found = []
     for index in usable_indexes(query):
         kind = index.key_pattern.get(near.path)
-        if not _may_measure(kind, query) or (
-            query.hint and not is_meant(index, query.hint)
-        ):
+        if not _may_measure(kind, query) or (query.hint and not is_meant(index, query.hint)):
             continue
         leading = next(iter(index.key_pattern))
         if leading != near.path and leading not in predicates.by_path:

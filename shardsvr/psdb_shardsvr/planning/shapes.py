@@ -29,12 +29,7 @@ def shape_of(
 
 def shape_of_query(query: Query) -> Shape:
     """Return the shape of a query."""
-    return shape_of(
-        query.shown or query.filter.tree,
-        query.sort,
-        query.projection,
-        query.collation,
-    )
+    return shape_of(query.shown or query.filter.tree, query.sort, query.projection, query.collation)
 
 
 def filter_shape(node: tree.Node) -> Shape:

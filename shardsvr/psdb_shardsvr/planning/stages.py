@@ -132,8 +132,11 @@ class CollectionScan(Stage):
         """Tell whether it reads the latest state of a large collection, forward."""
         c = self._collection
         return (
-            type(c) is Collection and c.count >= _BLOCKS_FROM and not c.is_capped
-            and not c.virtual and not self._reverse
+            type(c) is Collection
+            and c.count >= _BLOCKS_FROM
+            and not c.is_capped
+            and not c.virtual
+            and not self._reverse
         )
 
     def _pull_blocks(self, selector: Selector, sieve: Sieve, count: int) -> list[Record]:
@@ -347,7 +350,12 @@ class IndexScan(Stage):
             rid = self._collection.rid_of(low)
             return [] if rid is None or self._after is not None else [(low, rid)]
         return self._collection.index_scan(
-            index, low, high, high_inclusive=False, after=self._after, reverse=self._reverse,
+            index,
+            low,
+            high,
+            high_inclusive=False,
+            after=self._after,
+            reverse=self._reverse,
             limit=limit,
         )
 

@@ -56,10 +56,7 @@ class Union(Stage):
 
     def counters(self) -> Document:
         """Duplicates."""
-        return {
-            "dupsTested": len(self._seen) + self.dups_dropped,
-            "dupsDropped": self.dups_dropped,
-        }
+        return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
 class MergeSorted(Stage):
@@ -73,14 +70,7 @@ class MergeSorted(Stage):
 
     """
 
-    __slots__ = (
-        "_descending",
-        "_fixed",
-        "_heads",
-        "_reverse",
-        "_seen",
-        "dups_dropped",
-    )
+    __slots__ = ("_descending", "_fixed", "_heads", "_reverse", "_seen", "dups_dropped")
 
     def __init__(
         self, scans: list[Stage], descending: tuple[bool, ...], fixed: int, *, reverse: bool
@@ -137,10 +127,7 @@ class MergeSorted(Stage):
 
     def counters(self) -> Document:
         """Duplicates."""
-        return {
-            "dupsTested": len(self._seen) + self.dups_dropped,
-            "dupsDropped": self.dups_dropped,
-        }
+        return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
 class SortOverflowError(MongoError):
@@ -288,9 +275,7 @@ class Sort(Stage):
         """Sizes as MongoDB names them."""
         # A run to be explained holds everything; the find itself goes to disk this often.
         spills = self._held_bytes // max(self._memory_bytes, 1)
-        return {
-            "totalDataSizeSorted": self.total_bytes, "usedDisk": spills > 0, "spills": spills,
-        }
+        return {"totalDataSizeSorted": self.total_bytes, "usedDisk": spills > 0, "spills": spills}
 
 
 class Skip(Stage):

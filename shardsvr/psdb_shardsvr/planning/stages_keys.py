@@ -45,11 +45,7 @@ class DistinctKeys(Stage):
     )
 
     def __init__(
-        self,
-        collection: State,
-        index: Index,
-        ranges: KeyRanges,
-        descending: tuple[bool, ...],
+        self, collection: State, index: Index, ranges: KeyRanges, descending: tuple[bool, ...]
     ) -> None:
         super().__init__()
         self._collection = collection

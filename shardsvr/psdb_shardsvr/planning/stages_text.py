@@ -27,8 +27,7 @@ class TextOr(Stage):
     __slots__ = ("_at", "_collection", "_filter", "_heads", "_place", "_rids", "_scores")
 
     def __init__(
-        self, collection: State, scans: list[Stage], heads: list[bytes],
-        selector: Selector | None,
+        self, collection: State, scans: list[Stage], heads: list[bytes], selector: Selector | None
     ) -> None:
         super().__init__(*scans)
         self._collection = collection

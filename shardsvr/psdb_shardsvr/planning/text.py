@@ -172,9 +172,7 @@ def _text_index(query: Query) -> Index:
 
 def _search(node: tree.Text, fields: TextFields) -> Search:
     version = fields.language.version
-    language = (
-        fields.language if node.language is None else find_language(node.language, version)
-    )
+    language = fields.language if node.language is None else find_language(node.language, version)
     if language is None:
         raise MongoError(
             Code.BAD_VALUE,
@@ -215,9 +213,7 @@ def _scans(
             PLANNER + "failed to use text index to satisfy $text query (if text index is "
             "compound, are equality predicates given for all prefix fields?)",
         )
-    prefix = {
-        name: part.intervals[0].low_value for name, part in zip(ahead, found, strict=True)
-    }
+    prefix = {name: part.intervals[0].low_value for name, part in zip(ahead, found, strict=True)}
     columns = shape_of(index).columns
     scans = []
     for term in search.bounds:
@@ -243,8 +239,9 @@ def _union(query: Query, index: Index, search: Search, predicates: Predicates) -
         if all(branch is not None for branch in branches):
             return _joined(branches, predicates)
     raise MongoError(
-        Code.NO_QUERY_EXECUTION_PLANS, PLANNER + "Failed to produce a solution for TEXT under OR "
-        "- other non-TEXT clauses under OR have to be indexed as well."
+        Code.NO_QUERY_EXECUTION_PLANS,
+        PLANNER + "Failed to produce a solution for TEXT under OR "
+        "- other non-TEXT clauses under OR have to be indexed as well.",
     )
 
 

@@ -112,8 +112,14 @@ def _of_others(index: Index, predicates: Predicates, names: list[str], at: int) 
 
 
 def _over(
-    index: Index, parts: tuple[FieldBounds, ...], names: list[str], at: int, path: str,
-    answered: frozenset[int] = frozenset(), *, exact: bool = False,
+    index: Index,
+    parts: tuple[FieldBounds, ...],
+    names: list[str],
+    at: int,
+    path: str,
+    answered: frozenset[int] = frozenset(),
+    *,
+    exact: bool = False,
 ) -> Access:
     """Return the access within bounds of the fields, the path's before the value's."""
     shown = IndexBounds(parts, answered, present=True)

@@ -27,10 +27,24 @@ BYTES_MAX: Final = 125 * 1024
 OPEN_MAX: Final = 100
 """Buckets that are filled at once, one for each metadata."""
 _VERSION: Final = 1
-_READS_ALL: Final = frozenset({
-    "$clusterTime", "$db", "$readPreference", "apiVersion", "batchSize", "count", "filter", "find",
-    "lsid", "maxTimeMS", "noCursorTimeout", "query", "readConcern", "shardVersion",
-})
+_READS_ALL: Final = frozenset(
+    {
+        "$clusterTime",
+        "$db",
+        "$readPreference",
+        "apiVersion",
+        "batchSize",
+        "count",
+        "filter",
+        "find",
+        "lsid",
+        "maxTimeMS",
+        "noCursorTimeout",
+        "query",
+        "readConcern",
+        "shardVersion",
+    }
+)
 
 
 def behind(request: Request) -> Collection | None:
@@ -41,9 +55,7 @@ def behind(request: Request) -> Collection | None:
     name = request.target
     if type(name) is not str or not name.startswith(BUCKETS):
         return None
-    found = member_of(request).collection(
-        request.op, request.db, name.removeprefix(BUCKETS)
-    )
+    found = member_of(request).collection(request.op, request.db, name.removeprefix(BUCKETS))
     if found is None or not found.is_timeseries:
         return None
     args = request.args
@@ -143,7 +155,8 @@ class Packer:
         low[self._time] = DatetimeMS(first_ms)
         mark = (first_ms // 1000 & 0xFFFFFFFF).to_bytes(4, "big") + self._made.to_bytes(8, "big")
         bucket: Document = {
-            "_id": ObjectId(mark), "control": {"version": _VERSION, "min": low, "max": high},
+            "_id": ObjectId(mark),
+            "control": {"version": _VERSION, "min": low, "max": high},
         }
         if self._meta and self._meta in rows[0]:
             bucket["meta"] = rows[0][self._meta]
@@ -156,7 +169,8 @@ def _extreme(known: Any, value: Any, sign: int) -> Any:
         return value
     if type(known) is dict and type(value) is dict:
         return {
-            name: _extreme(known.get(name, MISSING), value[name], sign) if name in value
+            name: _extreme(known.get(name, MISSING), value[name], sign)
+            if name in value
             else known[name]
             for name in {**known, **value}
         }
@@ -189,9 +203,12 @@ def unpacked(raw: bytes, options: Document) -> list[bytes]:
     meta = options.get("metaField")
     shared = {meta: bucket["meta"]} if meta and "meta" in bucket else {}
     return [
-        bson_codec.encode({
-            options["timeField"]: times[number], **shared,
-            **{name: column[number] for name, column in columns.items() if number in column},
-        })
+        bson_codec.encode(
+            {
+                options["timeField"]: times[number],
+                **shared,
+                **{name: column[number] for name, column in columns.items() if number in column},
+            }
+        )
         for number in times
     ]

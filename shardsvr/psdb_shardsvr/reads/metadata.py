@@ -21,9 +21,7 @@ from psdb_shardsvr.planning.execution import Execution
 _NOT_AVAILABLE: Final = 40218
 
 
-def check_available(
-    chosen: Filter, sorter: Sorter | None, projection: Projection | None
-) -> None:
+def check_available(chosen: Filter, sorter: Sorter | None, projection: Projection | None) -> None:
     """Raise 40218 for metadata that the query does not give."""
     wanted = set() if projection is None else set(projection.needs_meta)
     if sorter is not None:
@@ -43,16 +41,13 @@ def check_distance(wanted: AbstractSet[str]) -> None:
     for kind, name in (("geoNearDistance", "distance"), ("geoNearPoint", "point")):
         if kind in wanted:
             raise MongoError(
-                _NOT_AVAILABLE,
-                f"query requires $geoNear {name} metadata, but it is not available",
+                _NOT_AVAILABLE, f"query requires $geoNear {name} metadata, but it is not available"
             )
 
 
 def no_score() -> MongoError:
     """Return the error of a query that asks for a score and has no `$text`."""
-    return MongoError(
-        _NOT_AVAILABLE, "query requires text score metadata, but it is not available"
-    )
+    return MongoError(_NOT_AVAILABLE, "query requires text score metadata, but it is not available")
 
 
 def wanted_meta(spec: Any) -> frozenset[str]:
@@ -67,7 +62,12 @@ def wanted_meta(spec: Any) -> frozenset[str]:
 
 
 _OTHER_DOCUMENTS: Final = (
-    "$const", "$literal", "$lookup", "$rankFusion", "$scoreFusion", "$unionWith",
+    "$const",
+    "$literal",
+    "$lookup",
+    "$rankFusion",
+    "$scoreFusion",
+    "$unionWith",
 )
 
 

@@ -92,7 +92,8 @@ class LogScan:
         if times and (times[0] <= self._low if self._backwards else times[-1] >= self._high):
             self.done = True
         found = [
-            document for document, time in zip(shown, times, strict=True)
+            document
+            for document, time in zip(shown, times, strict=True)
             if self._low <= time <= self._high
         ]
         return found[::-1] if self._backwards else found
@@ -118,8 +119,13 @@ class OplogSource:
     """
 
     def __init__(
-        self, scan: LogScan, engine: Engine, chosen: Filter, env: Env,
-        projection: Projection | None, args: Document,
+        self,
+        scan: LogScan,
+        engine: Engine,
+        chosen: Filter,
+        env: Env,
+        projection: Projection | None,
+        args: Document,
     ) -> None:
         self._scan = scan
         self._engine = engine
@@ -139,10 +145,13 @@ class OplogSource:
         held = self._held
         while not held and not self._scan.done and not (self._tails and self._scan.at_end):
             documents = await self._scan.next()
-            held.extend([
-                self._shown(document) for document in documents
-                if self._filter.matches(document, self._env)
-            ])
+            held.extend(
+                [
+                    self._shown(document)
+                    for document in documents
+                    if self._filter.matches(document, self._env)
+                ]
+            )
             while self._skip and held:
                 held.popleft()
                 self._skip -= 1

@@ -50,7 +50,8 @@ def key_reader(plan: Plan) -> Callable[[Document], Document]:
     def read(document: Document) -> Document:
         return {
             name: _in_key(document, parts, part, last=last != is_descending(direction))
-            if direction != "hashed" else Int64(hash64(_value(document, parts)))
+            if direction != "hashed"
+            else Int64(hash64(_value(document, parts)))
             for name, parts, direction, part in fields
         }
 

@@ -37,13 +37,10 @@ def check_tailable(args: Document, collection: Collection | None) -> bool:
             )
         return False
     if args.get("singleBatch"):
-        raise MongoError(
-            Code.BAD_VALUE, "Cannot set both 'tailable' and 'singleBatch'"
-        )
+        raise MongoError(Code.BAD_VALUE, "Cannot set both 'tailable' and 'singleBatch'")
     if args.get("sort") and args["sort"] != _NATURAL:
         raise MongoError(
-            Code.BAD_VALUE,
-            "cannot use tailable option with a sort other than {$natural: 1}",
+            Code.BAD_VALUE, "cannot use tailable option with a sort other than {$natural: 1}"
         )
     for name in ("max", "min"):
         if args.get(name):
@@ -67,8 +64,14 @@ class TailSource:
     """
 
     def __init__(
-        self, member: Member, op: Operation, collection: Collection, chosen: Filter, env: Env,
-        projection: Projection | None, args: Document,
+        self,
+        member: Member,
+        op: Operation,
+        collection: Collection,
+        chosen: Filter,
+        env: Env,
+        projection: Projection | None,
+        args: Document,
     ) -> None:
         self._member = member
         self._collection = collection

@@ -33,10 +33,9 @@ def initiated(request: Request) -> ReplicaSet:
     replica_set = replica_set_of(request)
     if replica_set.config is None:
         raise MongoError(
-            Code.NOT_YET_INITIALIZED, "no replset config has been received",
-            extra={
-                "info": "run rs.initiate(...) if not yet done for the set",
-            },
+            Code.NOT_YET_INITIALIZED,
+            "no replset config has been received",
+            extra={"info": "run rs.initiate(...) if not yet done for the set"},
         )
     return replica_set
 
@@ -137,9 +136,7 @@ async def reconfigure(request: Request) -> Reply:
             "change safely",
         )
     if type(request.target) is not dict:
-        raise MongoError(
-            Code.TYPE_MISMATCH, "no configuration specified"
-        )
+        raise MongoError(Code.TYPE_MISMATCH, "no configuration specified")
     await membership.reconfigure(replica_set, request.target)
     return {}
 
@@ -225,82 +222,123 @@ def _refusal(name: str, why: str) -> Any:
 
 COMMANDS = (
     Command(
-        "_replSetAdvance", advance, target="timestamp", admin_only=True, quiet=True,
+        "_replSetAdvance",
+        advance,
+        target="timestamp",
+        admin_only=True,
+        quiet=True,
         help="Internal: move the log to a cluster time.",
     ),
     Command(
-        "_replSetHeartbeat", heartbeat, admin_only=True, strict=False, quiet=True,
+        "_replSetHeartbeat",
+        heartbeat,
+        admin_only=True,
+        strict=False,
+        quiet=True,
         help="Internal: how a member is.",
     ),
     Command(
-        "_replSetPart", part,
+        "_replSetPart",
+        part,
         (
-            Field("offset", "int", required=True), Field("total", "int", required=True),
+            Field("offset", "int", required=True),
+            Field("total", "int", required=True),
             Field("data", required=True),
         ),
-        target="int", admin_only=True, quiet=True,
+        target="int",
+        admin_only=True,
+        quiet=True,
         help="Internal: a part of a message that is too large for one frame.",
     ),
     Command(
-        "_replSetRaft", raft, admin_only=True, strict=False, quiet=True,
+        "_replSetRaft",
+        raft,
+        admin_only=True,
+        strict=False,
+        quiet=True,
         help="Internal: a message of the consensus core.",
     ),
     Command(
-        "_replSetSnapshot", snapshot_piece,
+        "_replSetSnapshot",
+        snapshot_piece,
         (
-            Field("from", "string", required=True), Field("file", "int", required=True),
-            Field("offset", "int", required=True), Field("data", required=True),
+            Field("from", "string", required=True),
+            Field("file", "int", required=True),
+            Field("offset", "int", required=True),
+            Field("data", required=True),
         ),
-        target="int", admin_only=True, quiet=True, help="Internal: a piece of a snapshot.",
+        target="int",
+        admin_only=True,
+        quiet=True,
+        help="Internal: a piece of a snapshot.",
     ),
     Command(
-        "_replSetSnapshotEnd", snapshot_end,
+        "_replSetSnapshotEnd",
+        snapshot_end,
         (Field("from", "string", required=True), Field("m", "object", required=True)),
-        target="int", admin_only=True, quiet=True, help="Internal: a snapshot has been sent.",
+        target="int",
+        admin_only=True,
+        quiet=True,
+        help="Internal: a snapshot has been sent.",
     ),
     Command(
         "replSetAbortPrimaryCatchUp",
         _refusal("replSetAbortPrimaryCatchUp", "a new primary has nothing to catch up"),
-        admin_only=True, help="Refused: a new primary has nothing to catch up.",
+        admin_only=True,
+        help="Refused: a new primary has nothing to catch up.",
     ),
     Command(
-        "replSetFreeze", freeze, admin_only=True,
+        "replSetFreeze",
+        freeze,
+        admin_only=True,
         help="Keep this member from standing for election for some seconds.",
     ),
     Command(
-        "replSetGetConfig", get_config, (Field("commitmentStatus", "safe bool"),),
-        admin_only=True, help="Return the replica set's configuration.",
+        "replSetGetConfig",
+        get_config,
+        (Field("commitmentStatus", "safe bool"),),
+        admin_only=True,
+        help="Return the replica set's configuration.",
     ),
     Command(
-        "replSetGetStatus", get_status, (Field("initialSync", "number"),),
-        admin_only=True, help="Describe the replica set as this member sees it.",
+        "replSetGetStatus",
+        get_status,
+        (Field("initialSync", "number"),),
+        admin_only=True,
+        help="Describe the replica set as this member sees it.",
     ),
-    Command(
-        "replSetInitiate", initiate, admin_only=True, help="Found a replica set.",
-    ),
+    Command("replSetInitiate", initiate, admin_only=True, help="Found a replica set."),
     Command(
         "replSetMaintenance",
         _refusal("replSetMaintenance", "hide the member by replSetReconfig instead"),
-        admin_only=True, help="Refused: hide the member by replSetReconfig instead.",
+        admin_only=True,
+        help="Refused: hide the member by replSetReconfig instead.",
     ),
     Command(
-        "replSetReconfig", reconfigure,
+        "replSetReconfig",
+        reconfigure,
         (Field("force", "safe bool"), Field("maxTimeMS", "number")),
-        admin_only=True, help="Change the replica set's configuration.",
+        admin_only=True,
+        help="Change the replica set's configuration.",
     ),
     Command(
-        "replSetResizeOplog", resize_oplog,
+        "replSetResizeOplog",
+        resize_oplog,
         (Field("size", "number"), Field("minRetentionHours", "number")),
-        admin_only=True, help="Change how much of the oplog this member keeps.",
+        admin_only=True,
+        help="Change how much of the oplog this member keeps.",
     ),
     Command(
-        "replSetStepDown", step_down,
+        "replSetStepDown",
+        step_down,
         (Field("force", "safe bool"), Field("secondaryCatchUpPeriodSecs", "count")),
-        admin_only=True, help="Hand office over and stay a secondary for some seconds.",
+        admin_only=True,
+        help="Hand office over and stay a secondary for some seconds.",
     ),
     Command(
         "replSetSyncFrom",
         _refusal("replSetSyncFrom", "every member replicates from the primary"),
-        admin_only=True, help="Refused: every member replicates from the primary.",
+        admin_only=True,
+        help="Refused: every member replicates from the primary.",
     ),
 )

@@ -109,9 +109,15 @@ class MemberConfig(Struct, frozen=True):
     def document(self, *, internal: bool) -> Document:
         """Return the row in MongoDB's order."""
         row: Document = {
-            "_id": self.id, "host": self.host, "arbiterOnly": False, "buildIndexes": True,
-            "hidden": self.hidden, "priority": _tidy(self.priority), "tags": dict(self.tags),
-            "secondaryDelaySecs": Int64(0), "votes": self.votes,
+            "_id": self.id,
+            "host": self.host,
+            "arbiterOnly": False,
+            "buildIndexes": True,
+            "hidden": self.hidden,
+            "priority": _tidy(self.priority),
+            "tags": dict(self.tags),
+            "secondaryDelaySecs": Int64(0),
+            "votes": self.votes,
         }
         if internal and self.newly_added:
             row["newlyAdded"] = True
@@ -179,7 +185,12 @@ class ReplSetConfig(Struct, frozen=True):
             _parse_member(row, str(ids.get(str(row.get("_id")), ""))) for row in given["members"]
         )
         config = cls(
-            given["_id"], version, given.get("term", -1), set_id, members, settings,
+            given["_id"],
+            version,
+            given.get("term", -1),
+            set_id,
+            members,
+            settings,
             given.get("configsvr", False),
         )
         config._check()
@@ -258,13 +269,16 @@ class ReplSetConfig(Struct, frozen=True):
         if self.set_id is not None:
             settings["replicaSetId"] = self.set_id
         document: Document = {
-            "_id": self.name, "version": self.version, "term": Int64(self.term),
+            "_id": self.name,
+            "version": self.version,
+            "term": Int64(self.term),
             "members": [member.document(internal=internal) for member in self.members],
         }
         if self.configsvr:
             document["configsvr"] = True
         document |= {
-            "protocolVersion": Int64(1), "writeConcernMajorityJournalDefault": True,
+            "protocolVersion": Int64(1),
+            "writeConcernMajorityJournalDefault": True,
             "settings": settings,
         }
         if internal:
@@ -326,8 +340,14 @@ def _parse_member(row: Document, member_id: str) -> MemberConfig:
     for tag, value in tags.items():
         CHECKS["string"](value, f"tags.{tag}")
     return MemberConfig(
-        identifier, host, hidden, priority, dict(tags), votes,
-        given.get("newlyAdded", False), member_id,
+        identifier,
+        host,
+        hidden,
+        priority,
+        dict(tags),
+        votes,
+        given.get("newlyAdded", False),
+        member_id,
     )
 
 

@@ -101,9 +101,14 @@ class Driver:
             log.extend(engine.log_end, tuple(runs), engine.journal.size_bytes)
         config = ReplSetConfig.parse(engine.state.memberships[-1][1]) if configs else None
         return Raft(
-            engine.member.id, group, below=self._world.random.below,
-            hard_state=HardState(engine.member.term, engine.member.vote), log=log,
-            configs=configs, commit=engine.commit_index, settings=settings_of(config),
+            engine.member.id,
+            group,
+            below=self._world.random.below,
+            hard_state=HardState(engine.member.term, engine.member.vote),
+            log=log,
+            configs=configs,
+            commit=engine.commit_index,
+            settings=settings_of(config),
         )
 
     def _bind(self) -> None:
@@ -405,4 +410,3 @@ def _ignore(_: Any) -> None:
 
 def _ignore_message(_: Message, _lines: list[bytes]) -> None:
     """Stand in for a callback not yet set."""
-

@@ -195,7 +195,8 @@ class Heartbeats:
         if config is None or driver is None:
             return
         driver.core.unwilling = tuple(
-            row.member_id for row in config.members
+            row.member_id
+            for row in config.members
             if row.host in self.views and self.views[row.host].frozen
         )
 

@@ -62,7 +62,8 @@ async def _become_another(replica_set: ReplicaSet, question: Document) -> None:
 
 async def _take_new_id(replica_set: ReplicaSet, host: str) -> None:
     replica_set.log.warning(
-        7200016, "This folder is a copy of another member's: it goes on as a member of its own",
+        7200016,
+        "This folder is a copy of another member's: it goes on as a member of its own",
         toldBy=host,
     )
     member = replica_set.member

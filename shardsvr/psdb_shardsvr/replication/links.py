@@ -98,10 +98,13 @@ class Link:
         for offset in range(0, len(body), _PART_BYTES):
             part = with_binary(
                 {
-                    "_replSetPart": self._last_part, "offset": offset, "total": len(body),
+                    "_replSetPart": self._last_part,
+                    "offset": offset,
+                    "total": len(body),
                     "$db": "admin",
                 },
-                "data", body[offset : offset + _PART_BYTES],
+                "data",
+                body[offset : offset + _PART_BYTES],
             )
             connection.push(build_op_msg(0, 0, part, flags=MORE_TO_COME))
         return True
@@ -112,7 +115,10 @@ class Link:
             try:
                 async with asyncio.timeout(_CONNECT_SECONDS):
                     self._connection = await open_connection(
-                        self._world.network, self.host, as_server(self._world), self._lost,
+                        self._world.network,
+                        self.host,
+                        as_server(self._world),
+                        self._lost,
                         silent_seconds=_SILENT_SECONDS_MAX,
                     )
             except (TimeoutError, OSError, MongoError):
@@ -206,8 +212,13 @@ class Peers:
         if pool is None:
             name, port = split_address(host)
             pool = self._pools[host] = ConnectionPool(
-                self._world.network, name, port, as_server(self._world), size_max=8,
-                connect_seconds=_CONNECT_SECONDS, idle_seconds_max=60.0,
+                self._world.network,
+                name,
+                port,
+                as_server(self._world),
+                size_max=8,
+                connect_seconds=_CONNECT_SECONDS,
+                idle_seconds_max=60.0,
             )
         return await pool.command(db, command, timeout_seconds=seconds)
 
@@ -219,4 +230,3 @@ class Peers:
             await pool.close()
         self._links.clear()
         self._pools.clear()
-

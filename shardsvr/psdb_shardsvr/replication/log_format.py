@@ -45,7 +45,8 @@ def upgrade(replica_set: ReplicaSet) -> None:
     if newest > engine.writer.entry_format:
         engine.writer.entry_format = newest
         replica_set.log.info(
-            7200015, "All members read a newer format of the log, which is written from now on",
+            7200015,
+            "All members read a newer format of the log, which is written from now on",
             format=newest,
         )
 

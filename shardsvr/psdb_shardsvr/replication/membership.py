@@ -52,7 +52,8 @@ async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
 def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
     if not document:
         document = {
-            "_id": replica_set.name, "version": 1,
+            "_id": replica_set.name,
+            "version": 1,
             "members": [{"_id": 0, "host": replica_set.member.default_host()}],
         }
     config = ReplSetConfig.parse(document)
@@ -62,8 +63,10 @@ def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
             f"reports {replica_set.name}; rejecting"
         )
     if config.set_id is not None:
-        raise _invalid("replica set configuration cannot contain 'replicaSetId' field when "
-                       "called from replSetInitiate")
+        raise _invalid(
+            "replica set configuration cannot contain 'replicaSetId' field when "
+            "called from replSetInitiate"
+        )
     if config.version != 1 and "version" in document:
         raise _invalid(
             f"Configuration used to initiate a replica set must  have version 1, but found "
@@ -156,7 +159,8 @@ async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
         raise MongoError(
             Code.NOT_WRITABLE_PRIMARY,
             "Safe reconfig is only allowed on a writable PRIMARY. Current state "
-            + replica_set.state_name + ";",
+            + replica_set.state_name
+            + ";",
         )
     new = ReplSetConfig.parse(document)
     await _one_change(replica_set, new)
@@ -235,15 +239,19 @@ async def _known_ids(
         before = next((one for one in old.members if one.id == row.id), None)
         if before is not None and before.host == row.host:
             learns = before.newly_added or (row.votes == 1 and not before.is_voter)
-            rows.append(msgspec.structs.replace(
-                row, member_id=before.member_id, newly_added=learns and row.votes == 1,
-            ))
+            rows.append(
+                msgspec.structs.replace(
+                    row, member_id=before.member_id, newly_added=learns and row.votes == 1
+                )
+            )
             continue
         view = await replica_set.heartbeats.ask(row.host)
         if before is not None and view.healthy and view.member_id == before.member_id:
-            rows.append(msgspec.structs.replace(
-                row, member_id=before.member_id, newly_added=before.newly_added,
-            ))
+            rows.append(
+                msgspec.structs.replace(
+                    row, member_id=before.member_id, newly_added=before.newly_added
+                )
+            )
             continue
         original = await identity.original_of(replica_set, row.host) if view.healthy else None
         if original is not None and new.by_host(original.host) is not None:
@@ -354,9 +362,7 @@ async def on_heartbeat(replica_set: ReplicaSet, host: str, view: PeerView) -> No
     await _replace_row(replica_set, config, new)
 
 
-async def _replace_row(
-    replica_set: ReplicaSet, config: ReplSetConfig, new: MemberConfig
-) -> None:
+async def _replace_row(replica_set: ReplicaSet, config: ReplSetConfig, new: MemberConfig) -> None:
     rows = tuple(new if row.id == new.id else row for row in config.members)
     changed = msgspec.structs.replace(
         config, version=config.version + 1, term=replica_set.term, members=rows

@@ -66,8 +66,7 @@ class LocalCollections:
             return
         if name == "dropDatabase":
             raise MongoError(
-                Code.ILLEGAL_OPERATION,
-                "Cannot drop 'local' database while replication is active",
+                Code.ILLEGAL_OPERATION, "Cannot drop 'local' database while replication is active"
             )
         if target in VIRTUAL:
             raise MongoError(

@@ -24,7 +24,9 @@ _MOVES: Final = ("migration", "rangeDeletion")
 """Who writes what is no change of a document, only of the shard that has it."""
 _NO_TIME: Final[Document] = {"ts": Timestamp(0, 0), "t": Int64(-1)}
 _NOTES: Final = {
-    "abort": "abortTransaction", "noop": "periodic noop", "prepare": "prepareTransaction",
+    "abort": "abortTransaction",
+    "noop": "periodic noop",
+    "prepare": "prepareTransaction",
 }
 
 
@@ -33,9 +35,7 @@ def documents_of(entry: LogEntry) -> list[Document]:
     operations = _operations(entry)
     first = number_of(entry.time)
     written = {"t": Int64(entry.term), "v": Int64(2), "wall": DatetimeMS(entry.wall)}
-    return [
-        {**shown, "ts": time_of(first + at), **written} for at, shown in enumerate(operations)
-    ]
+    return [{**shown, "ts": time_of(first + at), **written} for at, shown in enumerate(operations)]
 
 
 def _operations(entry: LogEntry) -> list[Document]:
@@ -45,10 +45,15 @@ def _operations(entry: LogEntry) -> list[Document]:
     session = _session(entry)
     if session and (entry.kind == "commit" or OUTCOME in entry.statements):
         shown = [operation for operation in _shown(effects) if operation["op"] != "n"]
-        return [{
-            **session, "op": "c", "ns": "admin.$cmd", "o": {"applyOps": shown},
-            "prevOpTime": _NO_TIME,
-        }]
+        return [
+            {
+                **session,
+                "op": "c",
+                "ns": "admin.$cmd",
+                "o": {"applyOps": shown},
+                "prevOpTime": _NO_TIME,
+            }
+        ]
     operations = [{**session, **operation} for operation in _shown(effects)]
     statements = list(entry.statements)
     if len(statements) == len(operations):
@@ -175,6 +180,11 @@ def _rename(change: Document) -> Document:
 
 
 _COMMANDS: Final[dict[str, Callable[[Document], Document]]] = {
-    "collMod": _modify, "create": _create, "createIndexes": _create_index, "drop": _drop,
-    "dropDatabase": _drop_database, "dropIndexes": _drop_index, "renameCollection": _rename,
+    "collMod": _modify,
+    "create": _create,
+    "createIndexes": _create_index,
+    "drop": _drop,
+    "dropDatabase": _drop_database,
+    "dropIndexes": _drop_index,
+    "renameCollection": _rename,
 }

@@ -47,6 +47,7 @@ def settings_of(config: ReplSetConfig | None) -> Settings:
         return Settings()
     ticks = max(4, round(config.settings["electionTimeoutMillis"] / 1000 / TICK_SECONDS))
     return Settings(
-        election_ticks=ticks, heartbeat_ticks=max(1, min(3, ticks // 6)),
+        election_ticks=ticks,
+        heartbeat_ticks=max(1, min(3, ticks // 6)),
         disk_ticks=max(_DISK_TICKS_MIN, 3 * ticks),
     )

@@ -218,8 +218,12 @@ class ReplicaSet:
         if self.is_primary:
             self.is_primary = False
             self.log.info(
-                21358, "Replica set state transition",
-                newState="SECONDARY", oldState="PRIMARY", term=change.term, **self._reason(change),
+                21358,
+                "Replica set state transition",
+                newState="SECONDARY",
+                oldState="PRIMARY",
+                term=change.term,
+                **self._reason(change),
             )
         self.member.topology_has_changed()
         self.waiters.wake()
@@ -261,7 +265,8 @@ class ReplicaSet:
         log_format.upgrade(self)
         member.topology_has_changed()
         self.log.info(
-            21331, "transition to primary complete; database writes are now permitted",
+            21331,
+            "transition to primary complete; database writes are now permitted",
             term=driver.core.term,
         )
         self.heartbeats.ask_now()
@@ -273,7 +278,8 @@ class ReplicaSet:
         """Tell at once whether a command may begin, where that is plain; else `admit` does."""
         driver = self.driver
         return (
-            self.is_primary and db != "local"
+            self.is_primary
+            and db != "local"
             and not (driver is not None and driver.core.is_transferring)
         )
 
@@ -304,9 +310,7 @@ class ReplicaSet:
             )
         preference = request.generic.read_preference
         if preference is None or preference["mode"] == "primary":
-            raise MongoError(
-                Code.NOT_PRIMARY_NO_SECONDARY_OK, "not primary and secondaryOk=false"
-            )
+            raise MongoError(Code.NOT_PRIMARY_NO_SECONDARY_OK, "not primary and secondaryOk=false")
 
     async def _admit_local(self, request: Request) -> None:
         """Tell who reads `local.oplog.rs` how large it is, and keep others from writing it."""

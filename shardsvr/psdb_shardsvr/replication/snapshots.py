@@ -109,10 +109,14 @@ class Snapshots:
                     await self._piece(host, number, place, offset, data)
             self._check_term(term)  # the message says who leads this term
             message = self._message(member_id, pinned)
-            await self._ask(host, {
-                "_replSetSnapshotEnd": number, "from": driver.engine.member.id,
-                "m": to_fields(message),
-            })
+            await self._ask(
+                host,
+                {
+                    "_replSetSnapshotEnd": number,
+                    "from": driver.engine.member.id,
+                    "m": to_fields(message),
+                },
+            )
         finally:
             # The receiver needs the log behind the snapshot for a moment yet.
             asyncio.get_running_loop().call_later(10.0, pinned.release)
@@ -124,15 +128,19 @@ class Snapshots:
         if not driver.core.is_leader or driver.core.term != term:
             raise MongoError(Code.NOT_WRITABLE_PRIMARY, "office was lost")
 
-    async def _piece(
-        self, host: str, number: int, file: int, offset: int, data: bytes
-    ) -> None:
+    async def _piece(self, host: str, number: int, file: int, offset: int, data: bytes) -> None:
         driver = self._set.driver
         assert driver is not None
-        await self._ask(host, {
-            "_replSetSnapshot": number, "from": driver.engine.member.id, "file": file,
-            "offset": offset, "data": Binary(data),
-        })
+        await self._ask(
+            host,
+            {
+                "_replSetSnapshot": number,
+                "from": driver.engine.member.id,
+                "file": file,
+                "offset": offset,
+                "data": Binary(data),
+            },
+        )
 
     async def _ask(self, host: str, command: Document) -> None:
         await self._set.transport.peers.request(host, command, _REPLY_SECONDS)
@@ -144,8 +152,12 @@ class Snapshots:
         assert membership is not None, "the checkpoint is of the set"
         position = pinned.position
         return InstallSnapshot(
-            group=driver.core.group, sender=driver.engine.member.id, to=member_id,
-            term=driver.core.term, index=position.index, index_term=position.term,
+            group=driver.core.group,
+            sender=driver.engine.member.id,
+            to=member_id,
+            term=driver.core.term,
+            index=position.index,
+            index_term=position.term,
             config_index=membership[0],
             config=raft_config(ReplSetConfig.parse(membership[1])).to_fields(),
         )

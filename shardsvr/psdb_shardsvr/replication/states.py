@@ -14,8 +14,13 @@ STARTUP2: Final = 5
 DOWN: Final = 8
 REMOVED: Final = 10
 NAMES: Final = {
-    STARTUP: "STARTUP", PRIMARY: "PRIMARY", SECONDARY: "SECONDARY", RECOVERING: "RECOVERING",
-    STARTUP2: "STARTUP2", DOWN: "(not reachable/healthy)", REMOVED: "REMOVED",
+    STARTUP: "STARTUP",
+    PRIMARY: "PRIMARY",
+    SECONDARY: "SECONDARY",
+    RECOVERING: "RECOVERING",
+    STARTUP2: "STARTUP2",
+    DOWN: "(not reachable/healthy)",
+    REMOVED: "REMOVED",
 }
 
 
@@ -26,6 +31,4 @@ def not_primary() -> MongoError:
 
 def stepped_down() -> MongoError:
     """Return what those are answered who wait for a commit when the primary steps down."""
-    return MongoError(
-        Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, "operation was interrupted"
-    )
+    return MongoError(Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, "operation was interrupted")

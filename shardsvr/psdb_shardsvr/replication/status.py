@@ -28,12 +28,15 @@ def describe(replica_set: ReplicaSet, primary: str) -> Document:
     config, own = replica_set.config, replica_set.own
     if config is None or own is None or replica_set.state == states.REMOVED:
         return {
-            primary: False, "secondary": False,
-            "info": "Does not have a valid replica set config", "isreplicaset": True,
+            primary: False,
+            "secondary": False,
+            "info": "Does not have a valid replica set config",
+            "isreplicaset": True,
         }
     document = _hosts(config)
     document |= {
-        "setName": config.name, "setVersion": config.version,
+        "setName": config.name,
+        "setVersion": config.version,
         primary: replica_set.is_primary,
         "secondary": replica_set.state == states.SECONDARY,
     }
@@ -113,10 +116,14 @@ def _optimes(replica_set: ReplicaSet) -> Document:
     last = op_time(state.last_time, state.applier.applied.term)
     committed_wall, last_wall = DatetimeMS(versions.committed_wall), DatetimeMS(state.last_wall)
     return {
-        "lastCommittedOpTime": committed, "lastCommittedWallTime": committed_wall,
+        "lastCommittedOpTime": committed,
+        "lastCommittedWallTime": committed_wall,
         "readConcernMajorityOpTime": committed,
-        "appliedOpTime": last, "durableOpTime": last, "writtenOpTime": last,
-        "lastAppliedWallTime": last_wall, "lastDurableWallTime": last_wall,
+        "appliedOpTime": last,
+        "durableOpTime": last,
+        "writtenOpTime": last,
+        "lastAppliedWallTime": last_wall,
+        "lastDurableWallTime": last_wall,
         "lastWrittenWallTime": last_wall,
     }
 
@@ -134,13 +141,22 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
     last, date = op_time(state.last_time, state.applier.applied.term), state.last_time.time * 1000
     wall = DatetimeMS(state.last_wall)
     document: Document = {
-        "_id": row.id, "name": row.host, "health": 1.0,
-        "state": replica_set.state, "stateStr": states.NAMES[replica_set.state],
+        "_id": row.id,
+        "name": row.host,
+        "health": 1.0,
+        "state": replica_set.state,
+        "stateStr": states.NAMES[replica_set.state],
         "uptime": int(member.world.clock.monotonic() - member.started),
-        "optime": last, "optimeDate": DatetimeMS(date),
-        "optimeDurable": last, "optimeDurableDate": DatetimeMS(date),
-        "lastAppliedWallTime": wall, "lastDurableWallTime": wall, "lastWrittenWallTime": wall,
-        "syncSourceHost": "", "syncSourceId": -1, "infoMessage": "",
+        "optime": last,
+        "optimeDate": DatetimeMS(date),
+        "optimeDurable": last,
+        "optimeDurableDate": DatetimeMS(date),
+        "lastAppliedWallTime": wall,
+        "lastDurableWallTime": wall,
+        "lastWrittenWallTime": wall,
+        "syncSourceHost": "",
+        "syncSourceId": -1,
+        "infoMessage": "",
     }
     if replica_set.is_primary:
         document["electionTime"] = replica_set.election_time
@@ -148,7 +164,9 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
     elif leader is not None:
         document["syncSourceHost"], document["syncSourceId"] = leader.host, leader.id
     document |= {
-        "configVersion": config.version, "configTerm": Int64(config.term), "self": True,
+        "configVersion": config.version,
+        "configTerm": Int64(config.term),
+        "self": True,
         "lastHeartbeatMessage": "",
     }
     return document
@@ -159,8 +177,11 @@ def _other_row(replica_set: ReplicaSet, row: MemberConfig, view: PeerView) -> Do
     state = view.state if view.healthy or view.error else 6
     name = states.NAMES.get(state, "UNKNOWN")
     document: Document = {
-        "_id": row.id, "name": row.host, "health": 1.0 if view.healthy else 0.0,
-        "state": state, "stateStr": name,
+        "_id": row.id,
+        "name": row.host,
+        "health": 1.0 if view.healthy else 0.0,
+        "state": state,
+        "stateStr": name,
         "uptime": max(0, (now - view.up_since) // 1000) if view.healthy else 0,
     }
     applied: Any = view.applied if view.healthy else None
@@ -168,7 +189,8 @@ def _other_row(replica_set: ReplicaSet, row: MemberConfig, view: PeerView) -> Do
     zero = op_time(_NO_TIME, -1)
     applied, durable = applied or zero, durable or zero
     document |= {
-        "optime": applied, "optimeDurable": durable,
+        "optime": applied,
+        "optimeDurable": durable,
         "optimeDate": DatetimeMS(applied["ts"].time * 1000),
         "optimeDurableDate": DatetimeMS(durable["ts"].time * 1000),
         "lastAppliedWallTime": DatetimeMS(view.applied_wall),

@@ -19,7 +19,11 @@ _SUCCESSION_SECONDS: Final = 2.0
 
 
 async def step_down(
-    replica_set: ReplicaSet, seconds: int, catch_up_seconds: int, *, force: bool,
+    replica_set: ReplicaSet,
+    seconds: int,
+    catch_up_seconds: int,
+    *,
+    force: bool,
     why: str = "replSetStepDown",
 ) -> None:
     """Hand leadership to a caught-up member; do not stand again for `seconds`.

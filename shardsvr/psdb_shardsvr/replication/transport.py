@@ -55,9 +55,8 @@ class Transport:
         take no time and are listed nowhere; only a fail point has them go the way of commands.
         """
         member = self._set.member
-        if (
-            not wire_message.flags & MORE_TO_COME
-            or not wire_message.body.startswith(_RAFT_FIELD, 4)
+        if not wire_message.flags & MORE_TO_COME or not wire_message.body.startswith(
+            _RAFT_FIELD, 4
         ):
             return templates.handle(member, connection, wire_message)
         if connection.kind is PeerKind.UNKNOWN and not member.world.cluster_keys:
@@ -142,10 +141,14 @@ class Transport:
             if to is None or host is None:
                 continue
             head: dict[str, Any] = {
-                "group": core.group, "sender": core.id, "to": to, "term": core.term,
+                "group": core.group,
+                "sender": core.id,
+                "to": to,
+                "term": core.term,
             }
             message: Message = (
-                Heartbeat(**head, commit=0, round=0) if core.is_leader
+                Heartbeat(**head, commit=0, round=0)
+                if core.is_leader
                 else HeartbeatResponse(**head, round=0)
             )
             body = encode(self._envelope(message))
@@ -154,8 +157,12 @@ class Transport:
 
     def _envelope(self, message: Message) -> Document:
         return {
-            "_replSetRaft": 1, "set": self._set.name, "host": self._set.own_host,
-            "time": self._set.member.clock.now, "m": to_fields(message), "$db": "admin",
+            "_replSetRaft": 1,
+            "set": self._set.name,
+            "host": self._set.own_host,
+            "time": self._set.member.clock.now,
+            "m": to_fields(message),
+            "$db": "admin",
         }
 
     def _joined(self, lines: list[bytes]) -> bytes:
@@ -201,4 +208,3 @@ def parts_of(connection: Connection) -> Parts:
     """Return what puts together the messages that come in parts on a connection."""
     parts: Parts = connection.state.setdefault("replicationParts", Parts())
     return parts
-

@@ -33,9 +33,7 @@ def unsatisfiable(config: ReplSetConfig, concern: Document) -> Document | None:
     if is_number(w):
         if int(w) <= len(config.members):
             return None
-        return failure(
-            Code.UNSATISFIABLE_WRITE_CONCERN, "Not enough data-bearing nodes", concern
-        )
+        return failure(Code.UNSATISFIABLE_WRITE_CONCERN, "Not enough data-bearing nodes", concern)
     if w == "majority":
         return None
     mode = _mode(config, w)
@@ -77,8 +75,6 @@ def _mode_met(config: ReplSetConfig, mode: Document, reached: Reached) -> bool:
 
 def timed_out(concern: Document) -> Document:
     """Return the `writeConcernError` of a concern that was not met within its `wtimeout`."""
-    error = failure(
-        Code.WRITE_CONCERN_FAILED, "waiting for replication timed out", concern
-    )
+    error = failure(Code.WRITE_CONCERN_FAILED, "waiting for replication timed out", concern)
     error["errInfo"] = {"wtimeout": True, **error["errInfo"]}
     return error

@@ -90,8 +90,11 @@ async def read(
             break
         position["scanned"] = record.rid
     return {
-        "parts": batch.parts(), "changed": list(batch.changed), "position": position,
-        "cloned": cloned, "caughtUp": position["entry"] >= end,
+        "parts": batch.parts(),
+        "changed": list(batch.changed),
+        "position": position,
+        "cloned": cloned,
+        "caughtUp": position["entry"] >= end,
     }
 
 

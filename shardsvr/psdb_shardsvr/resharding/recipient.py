@@ -51,9 +51,10 @@ async def begin(state: ShardingState, args: Document) -> None:
     async with locked(member, ns):
         if bytes(identifier) in state.successors:
             return
-        reply = await state.config.command("admin", {
-            "_configsvrGetOwnership": 1, "ns": ns, "shard": member.shard_name, "id": identifier,
-        })
+        reply = await state.config.command(
+            "admin",
+            {"_configsvrGetOwnership": 1, "ns": ns, "shard": member.shard_name, "id": identifier},
+        )
         if reply["outcome"] is not None or bytes(identifier) in member.engine.catalog.by_uuid:
             raise GivenUpError
         made = await make_collection(state, ns, identifier, args["options"], args["indexes"])

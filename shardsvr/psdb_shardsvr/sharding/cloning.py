@@ -17,8 +17,11 @@ def shard_index(collection: Collection, pattern: KeyPattern) -> Index | None:
     """Return an index that has the shard key's keys in their order, None without one."""
     for index in collection.indexes.values():
         if (
-            pattern.is_prefix_of(index.key_pattern) and index.partial is None and not index.sparse
-            and "collation" not in index.spec and "collation" not in collection.options
+            pattern.is_prefix_of(index.key_pattern)
+            and index.partial is None
+            and not index.sparse
+            and "collation" not in index.spec
+            and "collation" not in collection.options
             and all(index.key_pattern[name] != -1 for name in pattern.names)
             and not index.multikey
         ):
@@ -27,7 +30,10 @@ def shard_index(collection: Collection, pattern: KeyPattern) -> Index | None:
 
 
 async def records_in(
-    collection: Collection, pattern: KeyPattern, low: bytes, high: bytes,
+    collection: Collection,
+    pattern: KeyPattern,
+    low: bytes,
+    high: bytes,
     pause: Callable[[int], Any],
 ) -> AsyncIterator[list[Record]]:
     """Give the records of a range as they are now, in order of the key where an index has it.
@@ -51,7 +57,10 @@ async def records_in(
 
 
 async def _by_scan(
-    collection: Collection, pattern: KeyPattern, low: bytes, high: bytes,
+    collection: Collection,
+    pattern: KeyPattern,
+    low: bytes,
+    high: bytes,
     pause: Callable[[int], Any],
 ) -> AsyncIterator[list[Record]]:
     after: int | None = None
@@ -67,8 +76,14 @@ async def _by_scan(
 
 
 async def split_points(
-    collection: Collection, pattern: KeyPattern, low: bytes, high: bytes, *,
-    bytes_max: int, documents_max: int | None, points_max: int | None,
+    collection: Collection,
+    pattern: KeyPattern,
+    low: bytes,
+    high: bytes,
+    *,
+    bytes_max: int,
+    documents_max: int | None,
+    points_max: int | None,
     pause: Callable[[int], Any],
 ) -> list[Any]:
     """Return bounds that cut a range into parts of at most so many bytes and documents each."""
@@ -92,8 +107,13 @@ async def split_points(
 
 
 async def size_of(
-    collection: Collection, pattern: KeyPattern, low: bytes, high: bytes,
-    pause: Callable[[int], Any], *, enough: int | None = None,
+    collection: Collection,
+    pattern: KeyPattern,
+    low: bytes,
+    high: bytes,
+    pause: Callable[[int], Any],
+    *,
+    enough: int | None = None,
 ) -> tuple[int, int]:
     """Return bytes and number of the documents of a range, counting no further than `enough`."""
     size = count = 0

@@ -136,16 +136,20 @@ class Coordinator:
         return identifier
 
     def begin_with(
-        self, changes: Iterable[tuple[str, Document]] = (),
-        removed: Iterable[tuple[str, Any]] = (), **fields: Any,
+        self,
+        changes: Iterable[tuple[str, Document]] = (),
+        removed: Iterable[tuple[str, Any]] = (),
+        **fields: Any,
     ) -> None:
         """Write the document for the first time, and an effect as the same entry (`end_phase`)."""
         self.document = {**self.document, "phase": self.kind.phases[0].name, **fields}
         self._write([*changes, (self.kind.collection, self.document)], removed)
 
     def end_phase(
-        self, changes: Iterable[tuple[str, Document]] = (),
-        removed: Iterable[tuple[str, Any]] = (), **fields: Any,
+        self,
+        changes: Iterable[tuple[str, Document]] = (),
+        removed: Iterable[tuple[str, Any]] = (),
+        **fields: Any,
     ) -> None:
         """Write the phase's end and its effect as one entry, without an await.
 
@@ -304,8 +308,12 @@ class Coordinator:
 
     async def _pause(self, error: MongoError) -> None:
         self.member.sharding.log.warning(
-            5656000, "Re-executing sharding DDL coordinator", coordinator=self.kind.title,
-            namespace=self.ns, phase=self.document.get("phase"), reason=str(error),
+            5656000,
+            "Re-executing sharding DDL coordinator",
+            coordinator=self.kind.title,
+            namespace=self.ns,
+            phase=self.document.get("phase"),
+            reason=str(error),
         )
         if self.kind.lends_locks:
             self._unlock()
@@ -327,7 +335,9 @@ class Coordinator:
         """Return its own fields of a `currentOp` row."""
         left = ("_id", "op", "phase", "ns", "attempt", "blocked")
         return {
-            "desc": self.kind.title, "op": "command", "ns": self.ns,
+            "desc": self.kind.title,
+            "op": "command",
+            "ns": self.ns,
             "command": {key: value for key, value in self.document.items() if key not in left},
             "currentPhase": self.document.get("phase", self.kind.phases[0].name),
         }

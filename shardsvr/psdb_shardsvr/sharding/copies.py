@@ -58,7 +58,9 @@ class Copies:
     def _put_all(self, unit: WriteUnit, news: dict[int, bytes | None]) -> None:
         raws, first = list(filter(None, news.values())), self._collection.next_rid
         if (
-            len(raws) == len(news) and not self._aside and self._here.keys().isdisjoint(news)
+            len(raws) == len(news)
+            and not self._aside
+            and self._here.keys().isdisjoint(news)
             and insert_copies(unit, self._collection, raws)
         ):
             self._here.update(zip(news, range(first, first + len(raws)), strict=True))
@@ -72,8 +74,10 @@ class Copies:
         old = collection.get(self._here.pop(origin, 0))
         if raw is not None:
             try:
-                new = unit.insert(collection, raw) if old is None else (
-                    unit.update(collection, old, raw)
+                new = (
+                    unit.insert(collection, raw)
+                    if old is None
+                    else (unit.update(collection, old, raw))
                 )
             except MongoError as error:
                 if error.code != Code.DUPLICATE_KEY:

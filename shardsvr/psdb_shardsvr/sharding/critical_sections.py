@@ -83,9 +83,7 @@ class CriticalSections:
             except TimeoutError:
                 request.op.check()
 
-    async def writers_end(
-        self, ns: str, seconds: float, prepared: PreparedTransactions
-    ) -> None:
+    async def writers_end(self, ns: str, seconds: float, prepared: PreparedTransactions) -> None:
         """Wait until nothing writes to a collection, or a database, any more.
 
         That is a multi-document write that is running, or a prepared transaction: it would be

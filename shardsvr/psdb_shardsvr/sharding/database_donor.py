@@ -44,13 +44,11 @@ async def clone_database(state: ShardingState, op: Operation, args: Document) ->
         sharded = args["sharded"]
         command: Document = {"_shardsvrArrive": 1, "id": identifier, "database": db}
         await tell({**command, "step": "begin", "sharded": sharded})
-        cloned = [
-            one for one in state.member.engine.collections(db) if one.ns not in sharded
-        ]
+        cloned = [one for one in state.member.engine.collections(db) if one.ns not in sharded]
         for rows in await session_parts(state.member):  # a write retried there was done here
-            await tell({
-                "_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows,
-            })
+            await tell(
+                {"_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows}
+            )
             op.check()
         for collection in cloned:
             await _clone(op, tell, identifier, collection)
@@ -67,11 +65,16 @@ async def clone_database(state: ShardingState, op: Operation, args: Document) ->
 
 
 async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collection) -> None:
-    await tell({
-        "_shardsvrMakePart": 1, "id": identifier, "ns": collection.ns, "uuid": collection.uuid,
-        "options": collection.options,
-        "indexes": [index.spec for name, index in collection.indexes.items() if name != "_id_"],
-    })
+    await tell(
+        {
+            "_shardsvrMakePart": 1,
+            "id": identifier,
+            "ns": collection.ns,
+            "uuid": collection.uuid,
+            "options": collection.options,
+            "indexes": [index.spec for name, index in collection.indexes.items() if name != "_id_"],
+        }
+    )
     after: int | None = None
     while not collection.is_view:
         records = collection.scan(after, _BATCH_DOCUMENTS)
@@ -83,10 +86,14 @@ async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collect
             after, size = record.rid, size + len(record.raw)
             if size > _BATCH_BYTES:
                 break
-        await tell({
-            "_shardsvrTakeCopies": 1, "id": identifier, "ns": collection.ns,
-            "documents": Binary(b"".join(raws)),
-        })
+        await tell(
+            {
+                "_shardsvrTakeCopies": 1,
+                "id": identifier,
+                "ns": collection.ns,
+                "documents": Binary(b"".join(raws)),
+            }
+        )
         await op.checkpoint(len(raws))
 
 

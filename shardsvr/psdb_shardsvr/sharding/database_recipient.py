@@ -62,10 +62,10 @@ async def expect_database(state: ShardingState, args: Document) -> None:
     if known is not None and known.identifier == bytes(identifier) and known.accepted:
         return  # the command was sent twice
     state.arrivals.latest[db] = arrival = Arrival(bytes(identifier))
-    reply = await state.config.command("admin", {
-        "_configsvrGetOwnership": 1, "ns": db, "shard": state.member.shard_name,
-        "id": identifier,
-    })
+    reply = await state.config.command(
+        "admin",
+        {"_configsvrGetOwnership": 1, "ns": db, "shard": state.member.shard_name, "id": identifier},
+    )
     if reply.get("outcome") is not None or db in state.sections.closed:
         raise _unexpected(db)
     async with state.arrivals.step:

@@ -109,7 +109,9 @@ class Records:
             unit.remove(collection, identifier)
 
     async def write(
-        self, *, put: list[tuple[str, Document]] | None = None,
+        self,
+        *,
+        put: list[tuple[str, Document]] | None = None,
         remove: list[tuple[str, Any]] | None = None,
     ) -> None:
         """Put and remove documents as one entry, and wait until it is committed."""

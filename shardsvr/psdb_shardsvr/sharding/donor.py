@@ -111,9 +111,7 @@ class MigrationSource(SectionHolder):
     def fail(self, error: Exception) -> None:
         """Tell those who wait, and the log."""
         if not self.answer.done():
-            self.state.log.warning(
-                23899, "Migration failed", namespace=self.ns, error=str(error)
-            )
+            self.state.log.warning(23899, "Migration failed", namespace=self.ns, error=str(error))
         super().fail(error)
 
     # -- phases ------------------------------------------------------------------------------------
@@ -151,7 +149,8 @@ class MigrationSource(SectionHolder):
     async def learn_outcome(self) -> None:
         """Fence the migration: it is given up, unless it turns out to be committed."""
         committed = (
-            await outcomes.fence(self.state, self.id) == "committed" if self.is_new
+            await outcomes.fence(self.state, self.id) == "committed"
+            if self.is_new
             else await is_committed(self.state, self.document)
         )
         if committed:
@@ -206,8 +205,7 @@ class MigrationSource(SectionHolder):
         if part.collection.data_size_bytes <= limit:
             return
         size, _count = await size_of(
-            part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint,
-            enough=limit,
+            part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint, enough=limit
         )
         if size > limit:
             raise MongoError(
@@ -231,15 +229,22 @@ class MigrationSource(SectionHolder):
 
     async def _start_recipient(self, part: Part) -> None:
         collection, own = part.collection, part.own
-        indexes = [
-            index.spec for name, index in collection.indexes.items() if name != "_id_"
-        ]
-        await self._to_recipient({
-            "_shardsvrReceiveStart": 1, "id": self.id, "ns": self.ns, "uuid": collection.uuid,
-            "options": collection.options, "indexes": indexes, "key": own.pattern.spec,
-            "range": self.document["range"], "fromShard": self.member.shard_name,
-            "epoch": own.version.epoch, "timestamp": own.version.timestamp,
-        })
+        indexes = [index.spec for name, index in collection.indexes.items() if name != "_id_"]
+        await self._to_recipient(
+            {
+                "_shardsvrReceiveStart": 1,
+                "id": self.id,
+                "ns": self.ns,
+                "uuid": collection.uuid,
+                "options": collection.options,
+                "indexes": indexes,
+                "key": own.pattern.spec,
+                "range": self.document["range"],
+                "fromShard": self.member.shard_name,
+                "epoch": own.version.epoch,
+                "timestamp": own.version.timestamp,
+            }
+        )
         await self._send([], [], await session_rows(self.member))
 
     async def _send(
@@ -263,9 +268,7 @@ class MigrationSource(SectionHolder):
 
     async def _send_one(self, **fields: Any) -> None:
         nothing: Document = {"documents": Binary(b""), "removed": [], "sessions": []}
-        await self._to_recipient(
-            {"_shardsvrReceiveBatch": 1, "id": self.id, **nothing, **fields}
-        )
+        await self._to_recipient({"_shardsvrReceiveBatch": 1, "id": self.id, **nothing, **fields})
 
     async def _clone(self, part: Part) -> None:
         copies: list[Record] = []
@@ -346,11 +349,18 @@ class MigrationSource(SectionHolder):
     async def _commit(self) -> None:
         """Ask for the commit; an answer that does not come is found out by the fence."""
         try:
-            await self.state.config.command("admin", {
-                "_configsvrCommitMigration": 1, "id": self.id, "ns": self.ns,
-                "uuid": Binary(self.document["uuid"], 4), "range": self.document["range"],
-                "fromShard": self.member.shard_name, "toShard": self.document["toShard"],
-            })
+            await self.state.config.command(
+                "admin",
+                {
+                    "_configsvrCommitMigration": 1,
+                    "id": self.id,
+                    "ns": self.ns,
+                    "uuid": Binary(self.document["uuid"], 4),
+                    "range": self.document["range"],
+                    "fromShard": self.member.shard_name,
+                    "toShard": self.document["toShard"],
+                },
+            )
         except MongoError as error:
             if await outcomes.fence(self.state, self.id) == "aborted":
                 raise MongoError(
@@ -384,7 +394,8 @@ def _session_bytes(row: _SessionRow) -> int:
 
 def _session_document(lsid: SessionId, number: int, runs: list[Run]) -> Document:
     return {
-        "lsid": lsid.value, "txnNumber": Int64(number),
+        "lsid": lsid.value,
+        "txnNumber": Int64(number),
         "statements": [
             {"first": first, "last": last, "result": bson_codec.decode(raw)}
             for first, last, raw in runs
@@ -433,9 +444,13 @@ async def finish(state: ShardingState, spec: Document) -> None:
             await asyncio.sleep(_RETRY_SECONDS)
     await state.records.ready()
     task: Document = {
-        "_id": spec["_id"], "nss": ns, "collectionUuid": Binary(spec["uuid"], 4),
-        "donorShardId": member.shard_name, "range": spec["range"],
-        "keyPattern": spec["keyPattern"], "whenToClean": "delayed",
+        "_id": spec["_id"],
+        "nss": ns,
+        "collectionUuid": Binary(spec["uuid"], 4),
+        "donorShardId": member.shard_name,
+        "range": spec["range"],
+        "keyPattern": spec["keyPattern"],
+        "whenToClean": "delayed",
         "timestamp": member.clock.tick(),
     }
     engine = member.engine
@@ -451,9 +466,10 @@ async def finish(state: ShardingState, spec: Document) -> None:
 async def tell_recipient(state: ShardingState, spec: Document, *, committed: bool) -> None:
     """Tell the outcome; a recipient that does not hear it finds it out by itself."""
     try:
-        await state.hand_over(spec["toHost"], {
-            "_shardsvrReceiveEnd": 1, "id": spec["_id"], "ns": spec["ns"], "committed": committed,
-        })
+        await state.hand_over(
+            spec["toHost"],
+            {"_shardsvrReceiveEnd": 1, "id": spec["_id"], "ns": spec["ns"], "committed": committed},
+        )
     except MongoError as error:
         state.log.warning(
             5899113, "The recipient was not told a migration's outcome", error=str(error)
@@ -461,10 +477,13 @@ async def tell_recipient(state: ShardingState, spec: Document, *, committed: boo
 
 
 MOVE_RANGE = Kind(
-    "moveRange", "MoveChunk", names.COORDINATORS,
+    "moveRange",
+    "MoveChunk",
+    names.COORDINATORS,
     (
         Phase("cloning", MigrationSource.clone, undo=MigrationSource.learn_outcome, attempts=1),
         Phase("section", MigrationSource.hand_over, undo=MigrationSource.learn_outcome, attempts=1),
     ),
-    begin=MigrationSource.look_up, make=MigrationSource,
+    begin=MigrationSource.look_up,
+    make=MigrationSource,
 )

@@ -91,13 +91,25 @@ class ShardFilter:
     """
 
     __slots__ = (
-        "_check", "_deleted", "_former", "_in_past", "_own", "_rows", "_state", "ownership",
+        "_check",
+        "_deleted",
+        "_former",
+        "_in_past",
+        "_own",
+        "_rows",
+        "_state",
+        "ownership",
         "paths",
     )
 
     def __init__(
-        self, state: ShardingState, ownership: Ownership, rows: list[Document] | None = None,
-        check: Callable[[], None] | None = None, *, in_past: bool = False,
+        self,
+        state: ShardingState,
+        ownership: Ownership,
+        rows: list[Document] | None = None,
+        check: Callable[[], None] | None = None,
+        *,
+        in_past: bool = False,
     ) -> None:
         self._in_past = in_past
         self._state = state
@@ -119,9 +131,7 @@ class ShardFilter:
     @property
     def lets_all_through(self) -> bool:
         """Nothing has to be hidden at this moment."""
-        return self._rows is None and self._state.is_clean(
-            self.ownership, in_past=self._in_past
-        )
+        return self._rows is None and self._state.is_clean(self.ownership, in_past=self._in_past)
 
     def verify(self) -> None:
         """Raise 175 when a range that may be seen has begun to be deleted since."""

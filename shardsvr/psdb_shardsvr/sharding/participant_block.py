@@ -42,9 +42,7 @@ async def _close(change: SectionHolder) -> bool:
     state, ns = change.state, change.ns
     await _end_others(state, ns)
     if state.donates(ns):
-        raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being changed already"
-        )
+        raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being changed already")
     change.close_section()
     await change.writers_end(_WRITERS_SECONDS)
     return True
@@ -136,6 +134,10 @@ async def open_again(state: ShardingState, identifier: Any, ns: str) -> None:
 
 
 BLOCK = Kind(
-    "block", "ShardsvrParticipantBlock", names.COORDINATORS,
-    (Phase("catalogue", _hold, undo=_learn_end),), begin=_close, make=SectionHolder,
+    "block",
+    "ShardsvrParticipantBlock",
+    names.COORDINATORS,
+    (Phase("catalogue", _hold, undo=_learn_end),),
+    begin=_close,
+    make=SectionHolder,
 )

@@ -84,8 +84,10 @@ class PrimaryOnlyService:
         """
         for change in self.running:
             known = {name: change.document.get(name) for name in document}
-            if change.kind is kind and change.stored() is not None and (
-                bson_codec.encode(known) == bson_codec.encode(document)
+            if (
+                change.kind is kind
+                and change.stored() is not None
+                and (bson_codec.encode(known) == bson_codec.encode(document))
             ):
                 return change
         return None

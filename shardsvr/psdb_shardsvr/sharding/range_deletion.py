@@ -21,11 +21,22 @@ if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
     from psdb_store.records.collection import Collection
 
-_NO_READERS: Final = frozenset({
-    "_shardsvrMoveRange", "_shardsvrReceiveStart", "cleanupOrphaned", "hello", "isMaster",
-    "moveChunk", "moveCollection", "movePrimary", "moveRange", "refineCollectionShardKey",
-    "reshardCollection", "unshardCollection",
-})
+_NO_READERS: Final = frozenset(
+    {
+        "_shardsvrMoveRange",
+        "_shardsvrReceiveStart",
+        "cleanupOrphaned",
+        "hello",
+        "isMaster",
+        "moveChunk",
+        "moveCollection",
+        "movePrimary",
+        "moveRange",
+        "refineCollectionShardKey",
+        "reshardCollection",
+        "unshardCollection",
+    }
+)
 """Commands that no range deletion waits for: they wait for one, or for a change of the topology."""
 _DELETE_DOCUMENTS: Final = 128
 _IDLE_SECONDS: Final = 1.0
@@ -52,11 +63,16 @@ class Readers:
         member = self._member
         noted = self._noted.get(identifier)
         if noted is None:
-            noted = self._noted[identifier] = (None, [
-                op.opid for op in member.operations.running.values()
-                if op.connection is not None and op.name not in _NO_READERS
-                and not op.name.startswith("_configsvr")
-            ])
+            noted = self._noted[identifier] = (
+                None,
+                [
+                    op.opid
+                    for op in member.operations.running.values()
+                    if op.connection is not None
+                    and op.name not in _NO_READERS
+                    and not op.name.startswith("_configsvr")
+                ],
+            )
         cursors, operations = noted
         if cursors is None:
             if any(one in member.operations.running for one in operations):

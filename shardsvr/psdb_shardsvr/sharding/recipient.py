@@ -94,11 +94,24 @@ async def _prepare(state: ShardingState, args: Document) -> None:
             )
     await _wait_for_deletions(state, ns, pattern, low, high, bytes(args["id"]))
     await make_collection(state, ns, args["uuid"], args["options"], args["indexes"])
-    await state.records.write(put=[(names.DELETIONS, {
-        "_id": args["id"], "nss": ns, "collectionUuid": args["uuid"],
-        "donorShardId": args["fromShard"], "range": args["range"], "keyPattern": args["key"],
-        "whenToClean": "now", "timestamp": state.member.clock.tick(), "pending": True,
-    })])
+    await state.records.write(
+        put=[
+            (
+                names.DELETIONS,
+                {
+                    "_id": args["id"],
+                    "nss": ns,
+                    "collectionUuid": args["uuid"],
+                    "donorShardId": args["fromShard"],
+                    "range": args["range"],
+                    "keyPattern": args["key"],
+                    "whenToClean": "now",
+                    "timestamp": state.member.clock.tick(),
+                    "pending": True,
+                },
+            )
+        ]
+    )
 
 
 async def _wait_for_deletions(
@@ -109,7 +122,8 @@ async def _wait_for_deletions(
     for _ in range(int(_DELETION_SECONDS / _LOOK_SECONDS)):
         if not any(
             key(task["range"]["min"]) < high and low < key(task["range"]["max"])
-            for task in state.tasks(ns) if bytes(task["_id"]) != own
+            for task in state.tasks(ns)
+            if bytes(task["_id"]) != own
         ):
             return
         state.wake.set()
@@ -253,7 +267,8 @@ def note_session(state: ShardingState, row: Document) -> None:
         return
     news = {
         statement: run["result"]
-        for run in row["statements"] for statement in range(run["first"], run["last"] + 1)
+        for run in row["statements"]
+        for statement in range(run["first"], run["last"] + 1)
     }
     if news and known is not None and known.txn_number == number:
         for statement in known.results_about(min(news), max(news)):
@@ -293,10 +308,15 @@ async def settle_incoming(state: ShardingState, *, besides: bytes = b"") -> None
         if identifier == besides:
             continue
         with contextlib.suppress(MongoError):  # nobody can say: it counts as running
-            reply = await state.config.command("admin", {
-                "_configsvrGetOwnership": 1, "ns": known.ns, "shard": state.member.shard_name,
-                "id": Binary(identifier, 4),
-            })
+            reply = await state.config.command(
+                "admin",
+                {
+                    "_configsvrGetOwnership": 1,
+                    "ns": known.ns,
+                    "shard": state.member.shard_name,
+                    "id": Binary(identifier, 4),
+                },
+            )
             if reply.get("outcome") is None or state.incoming.get(identifier) is not known:
                 continue
             del state.incoming[identifier]

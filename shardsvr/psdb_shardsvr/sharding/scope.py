@@ -40,7 +40,8 @@ class Attempts:
         if self._latest.get(attempt["of"], attempt["id"]) != attempt["id"]:
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS,
-                "another attempt at this statement has begun meanwhile", extra={"overtaken": True},
+                "another attempt at this statement has begun meanwhile",
+                extra={"overtaken": True},
             )
 
 
@@ -56,8 +57,13 @@ class Scope:
     __slots__ = ("_db", "_in_past", "_ns", "_state", "ownership", "routed")
 
     def __init__(
-        self, state: ShardingState, ns: str, routed: Routed | None, ownership: Ownership | None,
-        *, in_past: bool = False,
+        self,
+        state: ShardingState,
+        ns: str,
+        routed: Routed | None,
+        ownership: Ownership | None,
+        *,
+        in_past: bool = False,
     ) -> None:
         self._state = state
         self._ns = ns
@@ -101,7 +107,10 @@ class Scope:
             return filter_
         # A multi-document write keeps its section open: it needs no check, and must not stop.
         guard = ShardFilter(
-            self._state, own, self.routed.ranges, self.check if writes else None,
+            self._state,
+            own,
+            self.routed.ranges,
+            self.check if writes else None,
             in_past=self._in_past,
         )
         return filter_.guarded(guard)
@@ -111,6 +120,7 @@ class Scope:
         """Every document of the collection may be counted at this moment."""
         own = self.ownership
         return own is None or (
-            self.routed is not None and self.routed.ranges is None
+            self.routed is not None
+            and self.routed.ranges is None
             and self._state.is_clean(own, in_past=self._in_past)
         )

@@ -213,9 +213,7 @@ class ShardingState:
 
         """
         own = self.ownership(ns)
-        command: Document = {
-            "_configsvrGetOwnership": 1, "ns": ns, "shard": self.member.shard_name,
-        }
+        command: Document = {"_configsvrGetOwnership": 1, "ns": ns, "shard": self.member.shard_name}
         if own is not None:
             command["timestamp"], command["since"] = own.age
         reply: Document = await self.config.command("admin", command)
@@ -247,7 +245,10 @@ class ShardingState:
         The primary shard of its database does so, and no other.
         """
         told: Document = {
-            "_id": ns, "uuid": row["uuid"], "at": row["timestamp"], "shardKey": row["key"],
+            "_id": ns,
+            "uuid": row["uuid"],
+            "at": row["timestamp"],
+            "shardKey": row["key"],
         }
         if before is None or before.row["uuid"] != row["uuid"]:
             told |= {"unique": row["unique"], "presplitHashedZones": False, "capped": False}

@@ -35,8 +35,13 @@ class Admitted:
     __slots__ = ("collections", "databases", "db_key", "ns_key", "record", "version")
 
     def __init__(
-        self, collections: Collection, ns_key: bytes, databases: Collection, db_key: bytes,
-        record: Record | None, version: Document,
+        self,
+        collections: Collection,
+        ns_key: bytes,
+        databases: Collection,
+        db_key: bytes,
+        record: Record | None,
+        version: Document,
     ) -> None:
         self.collections = collections
         self.ns_key = ns_key
@@ -49,8 +54,11 @@ class Admitted:
         """Tell whether it is so still: the database's row is the same, the collection has none."""
         collections, databases = self.collections, self.databases
         return (
-            databases.by_id(self.db_key) is self.record and self.ns_key not in collections.ids
-            and version == self.version and not databases.dropped and not collections.dropped
+            databases.by_id(self.db_key) is self.record
+            and self.ns_key not in collections.ids
+            and version == self.version
+            and not databases.dropped
+            and not collections.dropped
         )
 
 
@@ -86,8 +94,7 @@ class ShardVersionCheck:
             self._admitted.clear()
         db_key = order.key(db)
         self._admitted[ns] = Admitted(
-            collections, order.key(ns), databases, db_key, databases.by_id(db_key),
-            routed.database,
+            collections, order.key(ns), databases, db_key, databases.by_id(db_key), routed.database
         )
         return True
 
@@ -155,10 +162,13 @@ class ShardVersionCheck:
     def _stale(self, ns: str, received: ShardVersion, wanted: ShardVersion) -> MongoError:
         return MongoError(
             Code.STALE_CONFIG,
-            f"timestamp mismatch detected for {ns}" if received.timestamp != wanted.timestamp
+            f"timestamp mismatch detected for {ns}"
+            if received.timestamp != wanted.timestamp
             else f"version mismatch detected for {ns}",
             extra={
-                "ns": ns, "vReceived": received.document, "vWanted": wanted.document,
+                "ns": ns,
+                "vReceived": received.document,
+                "vWanted": wanted.document,
                 "shardId": self._state.member.shard_name or "",
             },
         )

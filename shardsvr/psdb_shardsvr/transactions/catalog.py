@@ -50,7 +50,8 @@ def create_indexes(request: Request, specs: list[Document]) -> Document:
         if not _has(collection, spec):
             transaction.add_index(collection, spec)
     reply: Document = {
-        "numIndexesBefore": before, "numIndexesAfter": len(collection.indexes),
+        "numIndexesBefore": before,
+        "numIndexesAfter": len(collection.indexes),
         "createdCollectionAutomatically": is_new,
     }
     return reply if missing else {**reply, "note": "all indexes already exist"}

@@ -30,18 +30,22 @@ def fields(member: Member, transaction: SessionTransaction, running_seconds: flo
     active_seconds = transaction.active_seconds + running_seconds
     began_ms = clock.now_ms() - int(open_seconds * 1000)
     expires_ms = began_ms + transaction.lifetime_seconds * 1000
-    return {"transaction": {
-        "parameters": {
-            "txnNumber": Int64(transaction.number), "txnRetryCounter": 0, "autocommit": False,
-            "readConcern": transaction.read_concern or {"level": "local"},
-        },
-        "readTimestamp": Timestamp(0, 0),
-        "startWallClockTime": _iso(began_ms),
-        "timeOpenMicros": Int64(open_seconds * 1_000_000),
-        "timeActiveMicros": Int64(active_seconds * 1_000_000),
-        "timeInactiveMicros": Int64((open_seconds - active_seconds) * 1_000_000),
-        "expiryTime": _iso(expires_ms),
-    }}
+    return {
+        "transaction": {
+            "parameters": {
+                "txnNumber": Int64(transaction.number),
+                "txnRetryCounter": 0,
+                "autocommit": False,
+                "readConcern": transaction.read_concern or {"level": "local"},
+            },
+            "readTimestamp": Timestamp(0, 0),
+            "startWallClockTime": _iso(began_ms),
+            "timeOpenMicros": Int64(open_seconds * 1_000_000),
+            "timeActiveMicros": Int64(active_seconds * 1_000_000),
+            "timeInactiveMicros": Int64((open_seconds - active_seconds) * 1_000_000),
+            "expiryTime": _iso(expires_ms),
+        }
+    }
 
 
 def _iso(ms: int) -> str:
@@ -55,14 +59,19 @@ def log_slow(member: Member, transaction: SessionTransaction) -> None:
         return
     active = int(transaction.active_seconds * 1_000_000)
     member.log.bind(component="TXN").info(
-        51802, "transaction",
+        51802,
+        "transaction",
         parameters={
-            "lsid": transaction.lsid.document, "txnNumber": transaction.number,
-            "autocommit": False, "readConcern": transaction.read_concern or {"level": "local"},
+            "lsid": transaction.lsid.document,
+            "txnNumber": transaction.number,
+            "autocommit": False,
+            "readConcern": transaction.read_concern or {"level": "local"},
         },
         terminationCause="committed" if transaction.is_committed else "aborted",
-        timeActiveMicros=active, timeInactiveMicros=int(seconds * 1_000_000) - active,
-        wasPrepared=transaction.work.prepared is not None, durationMillis=int(seconds * 1000),
+        timeActiveMicros=active,
+        timeInactiveMicros=int(seconds * 1_000_000) - active,
+        wasPrepared=transaction.work.prepared is not None,
+        durationMillis=int(seconds * 1000),
     )
 
 
@@ -77,6 +86,10 @@ def idle_row(member: Member, transaction: SessionTransaction) -> Document:
             row["clientMetadata"] = connection.client
     lsid = transaction.lsid
     return row | {
-        "lsid": {**lsid.document, "uid": Binary(lsid.uid)}, **fields(member, transaction),
-        "waitingForLock": False, "active": False, "locks": {}, "lockStats": {},
+        "lsid": {**lsid.document, "uid": Binary(lsid.uid)},
+        **fields(member, transaction),
+        "waitingForLock": False,
+        "active": False,
+        "locks": {},
+        "lockStats": {},
     }

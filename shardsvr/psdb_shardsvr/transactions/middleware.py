@@ -60,7 +60,8 @@ class StatementSteps:
                 ns = f"{request.db}.{request.target}"
                 if ns in sections.closed or request.db in sections.closed:
                     raise MongoError(
-                        Code.LOCK_TIMEOUT, f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
+                        Code.LOCK_TIMEOUT,
+                        f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
                         "who owns it is being changed",
                     )
             return ask(request)

@@ -48,7 +48,10 @@ class SessionTransaction:
     """
 
     def __init__(
-        self, work: Transaction, session: tuple[SessionId, int], read_concern: Document,
+        self,
+        work: Transaction,
+        session: tuple[SessionId, int],
+        read_concern: Document,
         began: float,
     ) -> None:
         self.lsid, self.number = session
@@ -210,7 +213,8 @@ class Transactions:
         """Tell whether the session's record says that a transaction was committed."""
         record = self._member.engine.sessions.get(lsid)
         return (
-            record is not None and record.txn_number == number
+            record is not None
+            and record.txn_number == number
             and OUTCOME in record.results_about(OUTCOME, OUTCOME)
         )
 
@@ -240,7 +244,8 @@ class Transactions:
                 "on this session.",
             )
         if (
-            (known is not None and number == known.number) or self.was_committed(lsid, number)
+            (known is not None and number == known.number)
+            or self.was_committed(lsid, number)
             or self._member.engine.state.prepared.get(lsid, number) is not None  # a predecessor's
         ):
             raise MongoError(
@@ -282,9 +287,11 @@ class Transactions:
     def _expire(self, transaction: SessionTransaction) -> None:
         """End a transaction that has lasted for too long; its command fails at the next step."""
         self._member.log.bind(component="TXN").info(
-            20707, "Aborting transaction because it has been running for longer than "
+            20707,
+            "Aborting transaction because it has been running for longer than "
             "'transactionLifetimeLimitSeconds'",
-            sessionId=transaction.lsid.document, txnNumber=transaction.number,
+            sessionId=transaction.lsid.document,
+            txnNumber=transaction.number,
         )
         transaction.work.end()
 

@@ -139,10 +139,12 @@ class TwoPhaseCommit(Coordinator):
         time = decision.get("commitTimestamp")
         command: Document = {"_shardsvrDecideTransaction": 1}
         if time is None:
-            self.fail(MongoError(
-                Code.NO_SUCH_TRANSACTION,
-                f"Transaction was aborted :: caused by :: {decision['reason']}",
-            ))
+            self.fail(
+                MongoError(
+                    Code.NO_SUCH_TRANSACTION,
+                    f"Transaction was aborted :: caused by :: {decision['reason']}",
+                )
+            )
         else:
             command["commitTimestamp"] = time
         await self._with_all(lambda row: self._ask(row, command), lambda: self._commit_here(time))
@@ -164,7 +166,9 @@ class TwoPhaseCommit(Coordinator):
 
 
 TWO_PHASE_COMMIT = Kind(
-    "commitTransaction", "TransactionCoordinator", COLLECTION,
+    "commitTransaction",
+    "TransactionCoordinator",
+    COLLECTION,
     (
         Phase("prepare", TwoPhaseCommit.prepare, undo=TwoPhaseCommit.give_up, attempts=1),
         Phase("decide", TwoPhaseCommit.decide),
@@ -183,7 +187,8 @@ def begin(
 ) -> Coordinator:
     """Begin to commit a transaction that has written to several shards."""
     document: Document = {
-        "_id": {"lsid": lsid.value, "txnNumber": Int64(number)}, "participants": participants,
+        "_id": {"lsid": lsid.value, "txnNumber": Int64(number)},
+        "participants": participants,
     }
     change = member.sharding.service.start(TWO_PHASE_COMMIT, document)
     member.transactions.committing[lsid, number] = change
@@ -195,7 +200,8 @@ def resume(member: Member) -> None:
     service = member.sharding.service
     service.resume((TWO_PHASE_COMMIT,))
     member.transactions.committing = {
-        _key(change.document): change for change in service.running
+        _key(change.document): change
+        for change in service.running
         if change.kind is TWO_PHASE_COMMIT
     }
 

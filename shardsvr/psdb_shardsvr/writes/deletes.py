@@ -21,7 +21,13 @@ from psdb_store.transactions.write_intents import IntentConflictError
 
 
 async def delete_statement(
-    request: Request, name: str, selection: Selection, *, multi: bool, writer: Writer, index: int,
+    request: Request,
+    name: str,
+    selection: Selection,
+    *,
+    multi: bool,
+    writer: Writer,
+    index: int,
     keep_image: bool = False,
 ) -> tuple[int, Document | None]:
     """Run one delete statement.
@@ -44,7 +50,12 @@ async def delete_statement(
 
 
 async def _delete_first(
-    request: Request, name: str, selection: Selection, writer: Writer, index: int, *,
+    request: Request,
+    name: str,
+    selection: Selection,
+    writer: Writer,
+    index: int,
+    *,
     keep_image: bool,
 ) -> tuple[int, Document | None]:
     """Delete the first that matches, when no transaction has claimed it any more."""

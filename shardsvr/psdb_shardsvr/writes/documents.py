@@ -67,9 +67,7 @@ def _dollar_name(value: Any) -> str | None:
     return None
 
 
-def prepare_insert(
-    member: Member, raw: bytes, *, fills: bool = True
-) -> tuple[bytes, Document]:
+def prepare_insert(member: Member, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
     """Check a document to be inserted and give it its `_id` in front.
 
     Args:
@@ -131,8 +129,7 @@ def as_they_are(
 def too_large(size: int, what: str) -> MongoError:
     """Return the error for a document over 16 MiB."""
     return MongoError(
-        Code.BSON_OBJECT_TOO_LARGE,
-        f"{what}. size in bytes: {size}, max size: {DOCUMENT_BYTES_MAX}",
+        Code.BSON_OBJECT_TOO_LARGE, f"{what}. size in bytes: {size}, max size: {DOCUMENT_BYTES_MAX}"
     )
 
 
@@ -162,8 +159,10 @@ def prepare_update(document: Document, old: Document | None = None) -> tuple[byt
         )
     if old is not None:
         for name, value in document.items():
-            if value is not old.get(name) and type(value) not in _KEPT_AS_IT_IS and not (
-                type(value) is int and -(2**31) <= value < 2**31
+            if (
+                value is not old.get(name)
+                and type(value) not in _KEPT_AS_IT_IS
+                and not (type(value) is int and -(2**31) <= value < 2**31)
             ):
                 break
         else:

@@ -47,7 +47,13 @@ class InsertRun:
     """
 
     def __init__(
-        self, request: Request, name: str, writer: Writer, *, ordered: bool, validate: bool,
+        self,
+        request: Request,
+        name: str,
+        writer: Writer,
+        *,
+        ordered: bool,
+        validate: bool,
         first: int = 0,
     ) -> None:
         self.request = request

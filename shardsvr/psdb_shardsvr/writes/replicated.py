@@ -33,9 +33,7 @@ _MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting
 """Routes: the shards refuse who comes with old ones."""
 
 
-async def execute(
-    member: Member, replica_set: ReplicaSet, request: Request, run: Run
-) -> Reply:
+async def execute(member: Member, replica_set: ReplicaSet, request: Request, run: Run) -> Reply:
     """Run a command that writes and wait for its write concern."""
     term, log_end = member.engine.writer.term, member.engine.log_end
     failed: MongoError | None = None
@@ -81,9 +79,7 @@ def _write_timeout(concern: Document) -> WriteTimeout | None:
     return WriteTimeout(timeout_ms / 1000) if timeout_ms > 0 else None
 
 
-def _unfinished(
-    replica_set: ReplicaSet, request: Request, concern: Document, term: int
-) -> Reply:
+def _unfinished(replica_set: ReplicaSet, request: Request, concern: Document, term: int) -> Reply:
     """Answer a command that goes on, since what it waits for was not committed in time.
 
     Counts say what was surely done by now: nothing.
@@ -114,9 +110,7 @@ def _empty_cursor(ns: str) -> Document:
     return {"id": Int64(0), "firstBatch": [], "ns": ns}
 
 
-_BULK_COUNTS: Final = (
-    "nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted",
-)
+_BULK_COUNTS: Final = ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted")
 _NOTHING_DONE: Final[dict[str, Document]] = {
     "insert": {"n": 0},
     "update": {"n": 0, "nModified": 0},
@@ -143,20 +137,22 @@ async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
     leader = replica_set.leader
     if leader is None:
         raise not_primary()
-    command = {
-        name: value for name, value in request.body.items() if name not in _NOT_PASSED_ON
-    }
+    command = {name: value for name, value in request.body.items() if name not in _NOT_PASSED_ON}
     reply = await replica_set.transport.peers.request(
         leader.host, command, request.op.remaining_seconds(), db=request.db
     )
     return {
-        name: value for name, value in reply.items()
+        name: value
+        for name, value in reply.items()
         if name not in ("$clusterTime", "ok", "operationTime")
     }
 
 
 async def settle(
-    member: Member, replica_set: ReplicaSet, concern: Document, term: int,
+    member: Member,
+    replica_set: ReplicaSet,
+    concern: Document,
+    term: int,
     limit: WriteTimeout | None = None,
 ) -> Document | None:
     """Wait until all that was executed in `term` is committed and the concern is met."""

@@ -77,9 +77,7 @@ def compile_selection(
     if collation is None:
         collection = member.collection(request.op, request.db, name)
         collation = None if collection is None else collection.options.get("collation")
-    context = member.context(
-        collation, let, api_strict=request.generic.api_strict, scripts=True
-    )
+    context = member.context(collation, let, api_strict=request.generic.api_strict, scripts=True)
     if variables:
         context = context.binding(*variables)
     env = member.env(let, request.op)
@@ -108,10 +106,17 @@ async def writable(request: Request, name: str) -> Collection | None:
 
 def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
     """Open an execution over the documents a statement selects."""
-    plan = plan_query(Query(
-        state, selection.filter, selection.env, sort=selection.sorter, hint=selection.hint,
-        limit=limit, collation=selection.context.collation,
-    ))
+    plan = plan_query(
+        Query(
+            state,
+            selection.filter,
+            selection.env,
+            sort=selection.sorter,
+            hint=selection.hint,
+            limit=limit,
+            collation=selection.context.collation,
+        )
+    )
     return plan.open()
 
 

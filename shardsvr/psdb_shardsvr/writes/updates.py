@@ -50,9 +50,7 @@ class UpdateResult:
     leaving: Document | None = None
 
 
-def compile_update_statement(
-    statement: Document, context: CompileContext
-) -> Update:
+def compile_update_statement(statement: Document, context: CompileContext) -> Update:
     """Compile the update part (`u`, `arrayFilters`, `c`, `upsertSupplied`) of a statement."""
     spec = statement["u"]
     if type(spec) not in (dict, list):
@@ -61,17 +59,17 @@ def compile_update_statement(
         )
     constants = statement.get("c")
     if constants is not None and type(spec) is not list:
-        raise MongoError(
-            51198, "Constant values may only be specified for pipeline updates"
-        )
+        raise MongoError(51198, "Constant values may only be specified for pipeline updates")
     supplied = bool(statement.get("upsertSupplied"))
     if supplied and not statement.get("upsert"):
         raise MongoError(
-            Code.FAILED_TO_PARSE,
-            "cannot specify 'upsertSupplied: true' for a non-upsert operation",
+            Code.FAILED_TO_PARSE, "cannot specify 'upsertSupplied: true' for a non-upsert operation"
         )
     return compile_update(
-        spec, context, array_filters=statement.get("arrayFilters"), constants=constants,
+        spec,
+        context,
+        array_filters=statement.get("arrayFilters"),
+        constants=constants,
         upsert_supplied=supplied,
     )
 
@@ -109,8 +107,16 @@ async def update_statement(
         attempts -= 1
         try:
             return await _update_once(
-                request, name, selection, update, multi=multi, upsert=upsert, writer=writer,
-                index=index, validate=validate, keep_images=keep_images,
+                request,
+                name,
+                selection,
+                update,
+                multi=multi,
+                upsert=upsert,
+                writer=writer,
+                index=index,
+                validate=validate,
+                keep_images=keep_images,
             )
         except IntentConflictError as claimed:
             attempts += 1
@@ -124,8 +130,17 @@ async def update_statement(
 
 
 async def _update_once(
-    request: Request, name: str, selection: Selection, update: Update, *, multi: bool,
-    upsert: bool, writer: Writer, index: int, validate: bool, keep_images: bool,
+    request: Request,
+    name: str,
+    selection: Selection,
+    update: Update,
+    *,
+    multi: bool,
+    upsert: bool,
+    writer: Writer,
+    index: int,
+    validate: bool,
+    keep_images: bool,
 ) -> UpdateResult:
     member, db, op = member_of(request), request.db, request.op
     if upsert:
@@ -134,13 +149,10 @@ async def _update_once(
         collection = await writable(request, name)
     result = UpdateResult()
     if collection is not None and collection.is_timeseries:
-        timeseries.check_update(
-            collection, selection.spec, update, multi=multi, upsert=upsert
-        )
+        timeseries.check_update(collection, selection.spec, update, multi=multi, upsert=upsert)
     if collection is not None:
         runner = _Updater(
-            member, collection, selection, update, result, writer,
-            validate=validate, multi=multi,
+            member, collection, selection, update, result, writer, validate=validate, multi=multi
         )
         if multi:
             selection.scope.check()
@@ -159,8 +171,15 @@ async def _update_once(
         )
     collection = await collection_for_write(member, db, name, op)
     _upsert(
-        member, collection, selection, document, result, writer, index,
-        validate=validate, keep_images=keep_images,
+        member,
+        collection,
+        selection,
+        document,
+        result,
+        writer,
+        index,
+        validate=validate,
+        keep_images=keep_images,
     )
     return result
 
@@ -169,8 +188,16 @@ class _Updater:
     """Applies one compiled update to records."""
 
     def __init__(
-        self, member: Member, collection: Collection, selection: Selection, update: Update,
-        result: UpdateResult, writer: Writer, *, validate: bool, multi: bool = False,
+        self,
+        member: Member,
+        collection: Collection,
+        selection: Selection,
+        update: Update,
+        result: UpdateResult,
+        writer: Writer,
+        *,
+        validate: bool,
+        multi: bool = False,
     ) -> None:
         self.writer = writer
         self.multi = multi
@@ -299,7 +326,12 @@ class _Updater:
             self.result.leaving = new
         else:
             unit.update(
-                self.collection, record, raw, new, old, kind=self.update.kind,
+                self.collection,
+                record,
+                raw,
+                new,
+                old,
+                kind=self.update.kind,
                 along=self.update.along,
             )
         self.result.modified += 1
@@ -316,8 +348,16 @@ def position_finder(
 
 
 def _upsert(
-    member: Member, collection: Collection, selection: Selection, document: Document,
-    result: UpdateResult, writer: Writer, index: int, *, validate: bool, keep_images: bool,
+    member: Member,
+    collection: Collection,
+    selection: Selection,
+    document: Document,
+    result: UpdateResult,
+    writer: Writer,
+    index: int,
+    *,
+    validate: bool,
+    keep_images: bool,
 ) -> None:
     """Insert the document an upsert makes."""
     check_id(document["_id"])

@@ -65,4 +65,3 @@ class Validators:
             "Document failed validation",
             extra={"errInfo": validator.explain_failure(document, env)},
         )
-

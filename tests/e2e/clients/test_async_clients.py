@@ -19,9 +19,7 @@ async def session(client: Any, name: str, rows_of: Any) -> None:
     db = client[name]
     await db.create_collection("things")
     await db.things.insert_one({"_id": 0, "price": Decimal128("1.10"), "stock": Int64(5)})
-    await db.things.insert_many(
-        [{"_id": i, "n": i, "kind": "ab"[i % 2]} for i in range(1, 501)]
-    )
+    await db.things.insert_many([{"_id": i, "n": i, "kind": "ab"[i % 2]} for i in range(1, 501)])
     assert await db.things.count_documents({}) == 501
     cursor = db.things.find({"n": {"$gt": 5}}, {"n": 1}, batch_size=50).sort("n", DESCENDING)
     found = [d["n"] async for d in cursor.skip(1).limit(100)]
@@ -32,9 +30,9 @@ async def session(client: Any, name: str, rows_of: Any) -> None:
     assert (await db.things.delete_one({"_id": "u"})).deleted_count == 1
     assert (await db.things.find_one_and_update({"_id": 3}, {"$inc": {"z": 1}}))["n"] == 3
     assert sorted(await db.things.distinct("kind")) == ["a", "b"]
-    rows = await rows_of(db.things, [
-        {"$match": {"kind": "a"}}, {"$group": {"_id": None, "n": {"$sum": 1}}},
-    ])
+    rows = await rows_of(
+        db.things, [{"$match": {"kind": "a"}}, {"$group": {"_id": None, "n": {"$sum": 1}}}]
+    )
     assert rows == [{"_id": None, "n": 249}]
     await db.things.create_index("n", unique=True, sparse=True)
     with pytest.raises(DuplicateKeyError):

@@ -40,7 +40,8 @@ def fill(client: MongoClient[Any]) -> None:
 def state(client: MongoClient[Any]) -> dict[str, Any]:
     return {
         f"{db}.{name}": sorted((str(d) for d in client[db][name].find()), key=str)
-        for db in ("one", "two") for name in sorted(client[db].list_collection_names())
+        for db in ("one", "two")
+        for name in sorted(client[db].list_collection_names())
         if name != "system.views"
     }
 

@@ -27,8 +27,12 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", *arguments], capture_output=True, text=True, timeout=20,
-        cwd=ROOT, check=False,
+        [sys.executable, "-m", "psdb", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=20,
+        cwd=ROOT,
+        check=False,
     )
 
 
@@ -62,8 +66,15 @@ def test_storage_flags_out_of_range(
 
 
 def test_storage_flags_reach_the_store_and_getcmdlineopts() -> None:
-    argv = ["up", "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "5",
-            "--oplogMinRetentionHours", "1.5"]
+    argv = [
+        "up",
+        "--wiredTigerCacheSizeGB",
+        "0.25",
+        "--oplogSize",
+        "5",
+        "--oplogMinRetentionHours",
+        "1.5",
+    ]
     options = parse(argv)
     settings = store_options(options)
     assert settings.cache_bytes == 2**28
@@ -104,15 +115,19 @@ def test_a_small_cache_serves_all_documents(tmp_path: Path) -> None:
     with Server.up(tmp_path / "d", "--cacheSizeMB", "1") as server:
         client = MongoClient(server.uri)
         things = client.db.things
-        assert [
-            things.count_documents({"pad": {"$gt": ""}}), len(list(things.find({"n": 7})))
-        ] == before == [count, count // 100]
+        assert (
+            [things.count_documents({"pad": {"$gt": ""}}), len(list(things.find({"n": 7})))]
+            == before
+            == [count, count // 100]
+        )
         for i in range(0, count, 997):
             things.update_one({"_id": i}, {"$inc": {"n": 1}})
             assert things.find_one({"_id": i}) == {"_id": i, "n": i % 100 + 1, "pad": "x" * 200}
         client.close()
-    with Server(["shardsvr", "--dbpath", str(tmp_path / "d/shard0"), "--cacheSizeMB", "1"],
-                tmp_path / "d/shard0") as shard:
+    with Server(
+        ["shardsvr", "--dbpath", str(tmp_path / "d/shard0"), "--cacheSizeMB", "1"],
+        tmp_path / "d/shard0",
+    ) as shard:
         client = MongoClient(shard.uri, directConnection=True)
         assert len(list(client.db.things.find())) == count
         cache = client.admin.command("serverStatus")["storageEngine"]["cache"]
@@ -127,8 +142,20 @@ def test_a_small_cache_serves_all_documents(tmp_path: Path) -> None:
 def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
     log = tmp_path / "server.log"
     process = subprocess.Popen(
-        [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath", str(tmp_path / "d"),
-         "--logpath", str(log)], cwd=ROOT, stdout=subprocess.DEVNULL,
+        [
+            sys.executable,
+            "-m",
+            "psdb",
+            "up",
+            "--port",
+            "0",
+            "--dbpath",
+            str(tmp_path / "d"),
+            "--logpath",
+            str(log),
+        ],
+        cwd=ROOT,
+        stdout=subprocess.DEVNULL,
     )
     try:
         wait_for(lambda: log.exists() and "Waiting for connections" in log.read_text())
@@ -161,15 +188,19 @@ def test_a_log_that_nobody_reads_holds_nobody_up(tmp_path: Path) -> None:
     """As a harness does that reads up to the line "PSDB is ready" and no further."""
     process = subprocess.Popen(
         [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath", str(tmp_path / "d")],
-        cwd=ROOT, stdout=subprocess.PIPE, text=True,
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        text=True,
     )
     assert process.stdout is not None
     try:
         ready = next(line for line in process.stdout if line.startswith("PSDB is ready: "))
         port = int(ready.rsplit(":", 1)[1])
-        hello = {"hello": 1, "$db": "admin", "client": {
-            "driver": {"name": "n", "version": "1"}, "os": {"type": "t" * 128},
-        }}
+        hello = {
+            "hello": 1,
+            "$db": "admin",
+            "client": {"driver": {"name": "n", "version": "1"}, "os": {"type": "t" * 128}},
+        }
         for _ in range(200):
             with socket.create_connection(("127.0.0.1", port), 10) as client:
                 client.sendall(build_op_msg(1, 0, encode(hello)))

@@ -48,23 +48,27 @@ def test_every_option_becomes_its_flag(tmp_path: Path) -> None:
 
 def test_flags_win_over_the_file(tmp_path: Path) -> None:
     path = written(tmp_path, "net: {port: 1}\nsetParameter: {ttlMonitorSleepSecs: 5}")
-    options = parse(["up", "--port", "2", f"--config={path}", "--setParameter",
-                     "ttlMonitorSleepSecs=6"])
+    options = parse(
+        ["up", "--port", "2", f"--config={path}", "--setParameter", "ttlMonitorSleepSecs=6"]
+    )
     assert (options.port, options.parameters) == (2, {"ttlMonitorSleepSecs": "6"})
     assert expanded(["ping", "--config", path]) == ["ping", "--config", path]
 
 
-@pytest.mark.parametrize(("text", "named"), [
-    ("net: {tls: {FIPSMode: true}}", "net.tls.FIPSMode"),
-    ("processManagement: {fork: true}", "processManagement.fork"),
-    ("sharding: {clusterRole: configsvr}", "sharding.clusterRole"),
-    ("systemLog: {verbosity: 9}", "systemLog.verbosity"),
-    ("net: {port: [1]}", "net.port"),
-    ("operationProfiling: {mode: 2}", "operationProfiling.mode"),
-    ("nonsense: 1", "nonsense"),
-    ("a: [", "no valid YAML"),
-    ("- 1", "holds no options"),
-])
+@pytest.mark.parametrize(
+    ("text", "named"),
+    [
+        ("net: {tls: {FIPSMode: true}}", "net.tls.FIPSMode"),
+        ("processManagement: {fork: true}", "processManagement.fork"),
+        ("sharding: {clusterRole: configsvr}", "sharding.clusterRole"),
+        ("systemLog: {verbosity: 9}", "systemLog.verbosity"),
+        ("net: {port: [1]}", "net.port"),
+        ("operationProfiling: {mode: 2}", "operationProfiling.mode"),
+        ("nonsense: 1", "nonsense"),
+        ("a: [", "no valid YAML"),
+        ("- 1", "holds no options"),
+    ],
+)
 def test_what_is_not_honoured_is_named(tmp_path: Path, text: str, named: str) -> None:
     with pytest.raises(ConfigError, match=named):
         expanded(["shardsvr", "-f", written(tmp_path, text)])
@@ -128,9 +132,7 @@ security:
 """As MongoDB's packages install it; one heading has lost its comment sign."""
 
 
-def test_the_file_of_mongodbs_packages(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_file_of_mongodbs_packages(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     options = parse(["shardsvr", "-f", written(tmp_path, PACKAGED.format(folder=tmp_path))])
     assert (options.port, options.dbpath) == (27017, f"{tmp_path}/data")
     (warning,) = capsys.readouterr().err.splitlines()

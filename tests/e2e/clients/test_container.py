@@ -78,8 +78,12 @@ def test_a_script_that_fails_ends_the_start(
 
 def test_flags_alone_are_psdbs_and_other_programs_run_as_they_are() -> None:
     program = [sys.executable, "-m", "psdb.container"]
-    help_text = subprocess.run([*program, "psdb", "--version"], capture_output=True, text=True,
-                               env=os.environ | {"PATH": f"{Path(sys.executable).parent}:/bin"})
+    help_text = subprocess.run(
+        [*program, "psdb", "--version"],
+        capture_output=True,
+        text=True,
+        env=os.environ | {"PATH": f"{Path(sys.executable).parent}:/bin"},
+    )
     assert help_text.stdout.startswith("psdb ")
     echo = subprocess.run([*program, "echo", "up"], capture_output=True, text=True)
     assert echo.stdout == "up\n"

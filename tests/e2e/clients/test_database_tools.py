@@ -24,7 +24,8 @@ from support.servers import ROOT, Server
 
 PATH = f"{os.environ['PATH']}{os.pathsep}{ROOT / '.tools/bin'}"
 KINDS = {
-    "one process": (), "replica set": ("--replset", "rs0", "--replicas", "2"),
+    "one process": (),
+    "replica set": ("--replset", "rs0", "--replicas", "2"),
     "two shards": ("--shards", "2"),
 }
 
@@ -35,9 +36,7 @@ pytestmark = pytest.mark.skipif(
 
 
 @pytest.fixture(scope="module", params=list(KINDS))
-def uri(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[str]:
+def uri(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Give a cluster of each kind with one collection of each kind."""
     path = tmp_path_factory.mktemp("tools") / "data"
     flags = KINDS[request.param]
@@ -67,8 +66,12 @@ def fill(uri: str, *, sharded: bool) -> None:
 def tool(name: str, uri: str, *arguments: str) -> str:
     """Run a tool; return all that it says."""
     done = subprocess.run(
-        [name, "--uri", uri, *arguments], env={**os.environ, "PATH": PATH}, timeout=100,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        [name, "--uri", uri, *arguments],
+        env={**os.environ, "PATH": PATH},
+        timeout=100,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
     )
     assert done.returncode == 0, done.stdout
     return done.stdout
@@ -78,7 +81,9 @@ def content(uri: str, db: str) -> dict[str, Any]:
     with MongoClient(uri) as client:
         return {
             row["name"]: (
-                row["type"], row["options"], sorted(map(str, client[db][row["name"]].find())),
+                row["type"],
+                row["options"],
+                sorted(map(str, client[db][row["name"]].find())),
                 row["type"] == "view" or sorted(client[db][row["name"]].index_information()),
             )
             for row in client[db].list_collections()
@@ -127,12 +132,19 @@ def test_figures(uri: str) -> None:
 
 def test_typed_columns_are_read_as_mongoimport_reads_them(server, tmp_path):
     cells = {
-        "a.b.string()": "12", "c.int32()": "7", "d.int64()": "7", "e.double()": "7",
-        "f.decimal()": "1.10", "g.boolean()": "TRUE", "h.binary(hex)": "0aff", "i.auto()": "2.5",
+        "a.b.string()": "12",
+        "c.int32()": "7",
+        "d.int64()": "7",
+        "e.double()": "7",
+        "f.decimal()": "1.10",
+        "g.boolean()": "TRUE",
+        "h.binary(hex)": "0aff",
+        "i.auto()": "2.5",
         "j.date(02.01.2006 15:04)": "31.01.2024 17:05",
         "k.date_go(2006-01-02T15:04:05Z07:00)": "2024-01-31T17:05:09+02:00",
         "l.date_ms(yyyy-MM-dd H:mm:ss)": "2024-01-31 17:05:09",
-        "m.date_oracle(YYYY-MM-DD HH24:MI:SS)": "2024-01-31 17:05:09", "_id.int32()": "1",
+        "m.date_oracle(YYYY-MM-DD HH24:MI:SS)": "2024-01-31 17:05:09",
+        "_id.int32()": "1",
     }
     file = tmp_path / "typed.csv"
     file.write_text(f"{','.join(cells)}\n{','.join(cells.values())}\n")

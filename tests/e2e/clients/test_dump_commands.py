@@ -48,11 +48,16 @@ def _restore(client: MongoClient[dict[str, Any]], row: dict[str, Any]) -> None:
     assert source.command("count", name)["n"] == row_count(source, name)
     documents = list(raw.find({}, no_cursor_timeout=True, batch_size=100))
     target.command(
-        "insert", name, documents=documents, ordered=False, bypassDocumentValidation=True,
+        "insert",
+        name,
+        documents=documents,
+        ordered=False,
+        bypassDocumentValidation=True,
         writeConcern={"w": "majority"},
     )
     indexes = [
-        index for index in source.command("listIndexes", name)["cursor"]["firstBatch"]
+        index
+        for index in source.command("listIndexes", name)["cursor"]["firstBatch"]
         if index["name"] != "_id_"
     ]
     if indexes:

@@ -19,10 +19,19 @@ from psdb.cli import main
 from support.servers import Server
 
 EVERYTHING = {
-    "_id": ObjectId("64b0c0ffee0123456789abcd"), "int": 1, "long": Int64(2**40), "double": 1.5,
-    "date": datetime.datetime(2026, 1, 2, 3, 4, 5, 678000), "text": 'quotes " and ünïcødé',
-    "binary": Binary(b"\x00\xff", 5), "regex": Regex("^a", "i"), "stamp": Timestamp(5, 6),
-    "decimal": Decimal128("1.20"), "null": None, "yes": True, "list": [1, [2, {"a": 3}]],
+    "_id": ObjectId("64b0c0ffee0123456789abcd"),
+    "int": 1,
+    "long": Int64(2**40),
+    "double": 1.5,
+    "date": datetime.datetime(2026, 1, 2, 3, 4, 5, 678000),
+    "text": 'quotes " and ünïcødé',
+    "binary": Binary(b"\x00\xff", 5),
+    "regex": Regex("^a", "i"),
+    "stamp": Timestamp(5, 6),
+    "decimal": Decimal128("1.20"),
+    "null": None,
+    "yes": True,
+    "list": [1, [2, {"a": 3}]],
     "object": {"b": 1, "a": 2},
 }
 
@@ -48,7 +57,8 @@ class Done:
 def psdb(server: Server, tool: str, *arguments: str, stdin: str = "") -> Done:
     out, err = io.StringIO(), io.StringIO()
     with (
-        contextlib.redirect_stdout(out), contextlib.redirect_stderr(err),
+        contextlib.redirect_stdout(out),
+        contextlib.redirect_stderr(err),
         pytest.MonkeyPatch.context() as patch,
     ):
         patch.setattr("sys.stdin", io.StringIO(stdin))
@@ -62,9 +72,7 @@ def test_every_type_there_and_back(
 ) -> None:
     things.insert_one(EVERYTHING)
     out = str(tmp_path / "out.json")
-    done = psdb(
-        server, "export", "-c", "things", "--jsonFormat", "canonical", "-o", out, *flags
-    )
+    done = psdb(server, "export", "-c", "things", "--jsonFormat", "canonical", "-o", out, *flags)
     assert (done.returncode, done.stderr) == (0, "exported 10 records\n")
     done = psdb(server, "import", "-c", "copy", *flags, out)
     assert "10 document(s) imported successfully. 0 document(s) failed" in done.stderr
@@ -77,11 +85,25 @@ def test_every_type_there_and_back(
 
 def test_which_documents_and_fields(server: Server, things: Any) -> None:
     done = psdb(
-        server, "export", "-c", "things", "-q", '{"a": {"$in": [1, 2]}}', "-f", "b.c",
-        "--sort", '{"_id": -1}', "--skip", "1", "--limit", "2", "--quiet",
+        server,
+        "export",
+        "-c",
+        "things",
+        "-q",
+        '{"a": {"$in": [1, 2]}}',
+        "-f",
+        "b.c",
+        "--sort",
+        '{"_id": -1}',
+        "--skip",
+        "1",
+        "--limit",
+        "2",
+        "--quiet",
     )
     assert [json.loads(line) for line in done.stdout.splitlines()] == [
-        {"_id": 7, "b": {"c": 7}}, {"_id": 5, "b": {"c": 5}},
+        {"_id": 7, "b": {"c": 7}},
+        {"_id": 5, "b": {"c": 5}},
     ]
     assert done.stderr == ""
     assert psdb(server, "export", "-c", "things", "-q", "{a: }").returncode == 1
@@ -96,8 +118,7 @@ def test_csv_there_and_back(server: Server, things: Any, tmp_path: Path) -> None
     assert done.returncode == 0
     assert out.read_text().splitlines()[0] == "_id,a,b.c,none"
     done = psdb(
-        server, "import", "-c", "copy", "--type", "csv", "--headerline", "--ignoreBlanks",
-        str(out),
+        server, "import", "-c", "copy", "--type", "csv", "--headerline", "--ignoreBlanks", str(out)
     )
     assert done.returncode == 0
     assert list(things.database.copy.find()) == list(things.find())

@@ -24,9 +24,7 @@ def plan(path: Path, shape: Shape, port: int = 100) -> Layout:
 
 def test_a_replica_set(tmp_path: Path) -> None:
     layout = plan(tmp_path, Shape("rs0", replicas=3))
-    assert layout.uri == (
-        "mongodb://127.0.0.1:100,127.0.0.1:101,127.0.0.1:102/?replicaSet=rs0"
-    )
+    assert layout.uri == ("mongodb://127.0.0.1:100,127.0.0.1:101,127.0.0.1:102/?replicaSet=rs0")
     assert layout.set_address("rs0") == "rs0/127.0.0.1:100,127.0.0.1:101,127.0.0.1:102"
 
 
@@ -34,8 +32,17 @@ def test_a_sharded_cluster(tmp_path: Path) -> None:
     layout = plan(tmp_path, Shape(shards=2, replicas=3, config_servers=3, routers=2))
     assert layout.uri == "mongodb://127.0.0.1:100,127.0.0.1:101/"
     assert [process.name for process in layout.processes] == [
-        "router-0", "router-1", "shard0-0", "shard0-1", "shard0-2", "shard1-0", "shard1-1",
-        "shard1-2", "config-0", "config-1", "config-2",
+        "router-0",
+        "router-1",
+        "shard0-0",
+        "shard0-1",
+        "shard0-2",
+        "shard1-0",
+        "shard1-1",
+        "shard1-2",
+        "config-0",
+        "config-1",
+        "config-2",
     ]
     assert [process.port for process in layout.processes] == list(range(100, 111))
 
@@ -53,10 +60,14 @@ def test_ports_stay_and_a_cluster_may_grow(tmp_path: Path) -> None:
         plan(tmp_path, Shape(shards=1, replicas=3))
 
 
-@pytest.mark.parametrize(("own", "made"), [
-    ("server", ["journal", "member.json"]), ("one process", ["shard0/member.json", "config"]),
-    ("processes", ["cluster.json", "rs0-0/journal"]),
-])
+@pytest.mark.parametrize(
+    ("own", "made"),
+    [
+        ("server", ["journal", "member.json"]),
+        ("one process", ["shard0/member.json", "config"]),
+        ("processes", ["cluster.json", "rs0-0/journal"]),
+    ],
+)
 def test_no_command_takes_a_folder_with_other_data_for_an_empty_one(
     tmp_path: Path, own: str, made: list[str]
 ) -> None:
@@ -82,13 +93,16 @@ def test_other_clusters_are_left_alone(tmp_path: Path) -> None:
         plan(tmp_path, Shape("rs0"))
 
 
-@pytest.mark.parametrize(("shape", "flag"), [
-    (Shape(replicas=0), "--replicas"),
-    (Shape(shards=51), "--shards"),
-    (Shape("rs0", shards=2), "--shards"),
-    (Shape("rs0", config_servers=3), "--configsvrs"),
-    (Shape("rs0", routers=2), "--routers"),
-])
+@pytest.mark.parametrize(
+    ("shape", "flag"),
+    [
+        (Shape(replicas=0), "--replicas"),
+        (Shape(shards=51), "--shards"),
+        (Shape("rs0", shards=2), "--shards"),
+        (Shape("rs0", config_servers=3), "--configsvrs"),
+        (Shape("rs0", routers=2), "--routers"),
+    ],
+)
 def test_numbers_that_make_no_cluster(shape: Shape, flag: str) -> None:
     with pytest.raises(ValueError, match=flag):
         shape.check()

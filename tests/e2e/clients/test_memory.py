@@ -53,8 +53,10 @@ def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedSe
 @pytest.mark.parametrize(
     ("kind", "size"),
     [
-        pytest.param("up", 1_000_000, marks=pytest.mark.long), ("member", 100_000),
-        ("replica set", 100_000), ("router", 100_000),
+        pytest.param("up", 1_000_000, marks=pytest.mark.long),
+        ("member", 100_000),
+        ("replica set", 100_000),
+        ("router", 100_000),
     ],
 )
 def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) -> None:

@@ -23,9 +23,18 @@ pytestmark = [
 def mongosh(server: Server, script: str, db: str = "shell") -> str:
     """Run a script and return what it prints."""
     done = subprocess.run(
-        [str(MONGOSH), f"mongodb://127.0.0.1:{server.port}/{db}", "--quiet", "--norc",
-         "--eval", script],
-        capture_output=True, text=True, timeout=60, check=False,
+        [
+            str(MONGOSH),
+            f"mongodb://127.0.0.1:{server.port}/{db}",
+            "--quiet",
+            "--norc",
+            "--eval",
+            script,
+        ],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -59,10 +68,18 @@ def test_crud(server: Server) -> None:
     """
     result = json.loads(mongosh(server, script).strip().splitlines()[-1])
     assert result == {
-        "count": 301, "found": [{"n": 299}, {"n": 298}], "all": 301, "update": 1, "replace": 1,
-        "upsert": "u", "deleted": 150, "fam": 2, "distinct": [0],
+        "count": 301,
+        "found": [{"n": 299}, {"n": 298}],
+        "all": 301,
+        "update": 1,
+        "replace": 1,
+        "upsert": "u",
+        "deleted": 150,
+        "fam": 2,
+        "distinct": [0],
         "agg": [{"_id": None, "n": 2}, {"_id": 0, "n": 150}],
-        "index": "n_1", "indexes": ["_id_", "n_1"],
+        "index": "n_1",
+        "indexes": ["_id_", "n_1"],
     }
 
 
@@ -81,8 +98,14 @@ def test_shell_helpers(server: Server) -> None:
     }));
     """
     assert json.loads(mongosh(server, script, db="helpers").strip().splitlines()[-1]) == {
-        "objects": 1, "count": 1, "stages": ["SINGLE_SHARD", "COLLSCAN"], "version": "8.2.0",
-        "hello": [1, "isdbgrid"], "up": True, "operations": True, "shards": 1,
+        "objects": 1,
+        "count": 1,
+        "stages": ["SINGLE_SHARD", "COLLSCAN"],
+        "version": "8.2.0",
+        "hello": [1, "isdbgrid"],
+        "up": True,
+        "operations": True,
+        "shards": 1,
     }
 
 
@@ -90,7 +113,10 @@ def test_interactive_start(server: Server) -> None:
     """The interactive shell probes the server on five connections and tolerates no crash."""
     done = subprocess.run(
         [str(MONGOSH), f"mongodb://127.0.0.1:{server.port}/shell", "--norc"],
-        input="db.runCommand({ping: 1}).ok\nexit\n", capture_output=True, text=True, timeout=60,
+        input="db.runCommand({ping: 1}).ok\nexit\n",
+        capture_output=True,
+        text=True,
+        timeout=60,
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr

@@ -66,7 +66,9 @@ def test_find_with_filter_sort_projection_skip_limit(db: Database) -> None:
     fill(db)
     found = list(
         db.things.find({"n": {"$gte": 10, "$lt": 50}, "kind": "odd"}, {"_id": 0, "n": 1})
-        .sort("n", DESCENDING).skip(2).limit(3)
+        .sort("n", DESCENDING)
+        .skip(2)
+        .limit(3)
     )
     assert found == [{"n": 45}, {"n": 43}, {"n": 41}]
 
@@ -132,13 +134,18 @@ def test_count_distinct_aggregate(db: Database) -> None:
     fill(db, 30)
     assert db.things.count_documents({"kind": "even"}) == 15
     assert db.things.distinct("tags") == [0, 1, 2, 3, 4]
-    rows = list(db.things.aggregate([
-        {"$match": {"n": {"$lt": 20}}},
-        {"$group": {"_id": "$kind", "total": {"$sum": "$n"}, "count": {"$sum": 1}}},
-        {"$sort": {"_id": 1}},
-    ]))
+    rows = list(
+        db.things.aggregate(
+            [
+                {"$match": {"n": {"$lt": 20}}},
+                {"$group": {"_id": "$kind", "total": {"$sum": "$n"}, "count": {"$sum": 1}}},
+                {"$sort": {"_id": 1}},
+            ]
+        )
+    )
     assert rows == [
-        {"_id": "even", "total": 90, "count": 10}, {"_id": "odd", "total": 100, "count": 10},
+        {"_id": "even", "total": 90, "count": 10},
+        {"_id": "odd", "total": 100, "count": 10},
     ]
 
 
@@ -191,7 +198,9 @@ def test_rename_drop(db: Database, client: MongoClient) -> None:
 def test_bulk_write_ordered_and_unordered(db: Database) -> None:
     db.b.insert_one({"_id": 1})
     operations = [
-        pymongo.InsertOne({"_id": 2}), pymongo.InsertOne({"_id": 1}), pymongo.InsertOne({"_id": 3}),
+        pymongo.InsertOne({"_id": 2}),
+        pymongo.InsertOne({"_id": 1}),
+        pymongo.InsertOne({"_id": 3}),
     ]
     with pytest.raises(BulkWriteError) as error:
         db.b.bulk_write(operations)
@@ -204,12 +213,17 @@ def test_bulk_write_ordered_and_unordered(db: Database) -> None:
 
 
 def test_client_bulk_write(db: Database, client: MongoClient) -> None:
-    result = client.bulk_write([
-        pymongo.InsertOne({"_id": 1, "n": 1}, namespace=f"{db.name}.x"),
-        pymongo.UpdateOne({"_id": 1}, {"$inc": {"n": 1}}, namespace=f"{db.name}.x"),
-        pymongo.UpdateOne({"_id": 5}, {"$set": {"n": 1}}, upsert=True, namespace=f"{db.name}.y"),
-        pymongo.DeleteOne({"_id": 1}, namespace=f"{db.name}.x"),
-    ], verbose_results=True)
+    result = client.bulk_write(
+        [
+            pymongo.InsertOne({"_id": 1, "n": 1}, namespace=f"{db.name}.x"),
+            pymongo.UpdateOne({"_id": 1}, {"$inc": {"n": 1}}, namespace=f"{db.name}.x"),
+            pymongo.UpdateOne(
+                {"_id": 5}, {"$set": {"n": 1}}, upsert=True, namespace=f"{db.name}.y"
+            ),
+            pymongo.DeleteOne({"_id": 1}, namespace=f"{db.name}.x"),
+        ],
+        verbose_results=True,
+    )
     assert (result.inserted_count, result.modified_count) == (1, 1)
     assert (result.upserted_count, result.deleted_count) == (1, 1)
     assert result.update_results[2].upserted_id == 5
@@ -254,8 +268,12 @@ def test_a_retried_write_has_its_effect_once(db: Database) -> None:
     assert (first["n"], first["nModified"]) == (second["n"], second["nModified"]) == (1, 1)
     assert db.s.find_one({"_id": 1})["n"] == 1
     modify = {
-        "findAndModify": "s", "query": {"_id": 1}, "update": {"$inc": {"n": 1}}, "new": True,
-        **retried, "txnNumber": Int64(3),
+        "findAndModify": "s",
+        "query": {"_id": 1},
+        "update": {"$inc": {"n": 1}},
+        "new": True,
+        **retried,
+        "txnNumber": Int64(3),
     }
     assert raw.command(modify)["value"] == raw.command(modify)["value"] == {"_id": 1, "n": 2}
     assert raw.command(update)["code"] == 225, "an older number is refused"

@@ -16,8 +16,12 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def psdb(*arguments: str, timeout: float = 20) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", *arguments], capture_output=True, text=True,
-        timeout=timeout, cwd=ROOT, check=False,
+        [sys.executable, "-m", "psdb", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        cwd=ROOT,
+        check=False,
     )
 
 
@@ -29,9 +33,7 @@ def test_router_shard_and_config_server_as_processes(tmp_path: Path) -> None:
         for i in range(2)
     ]
     with config, shards[0], shards[1]:
-        router = Server(
-            ["router", "--configdb", f"127.0.0.1:{config.port}"], tmp_path / "router"
-        )
+        router = Server(["router", "--configdb", f"127.0.0.1:{config.port}"], tmp_path / "router")
         with router, MongoClient(router.uri) as client:
             for shard in shards:
                 client.admin.command("addShard", f"127.0.0.1:{shard.port}")
@@ -48,9 +50,12 @@ def test_router_shard_and_config_server_as_processes(tmp_path: Path) -> None:
         assert router.process is not None
         assert router.process.returncode == 0
         # A second router learns everything from the config server.
-        with Server(
-            ["router", "--configdb", f"127.0.0.1:{config.port}"], tmp_path / "router2"
-        ) as second, MongoClient(second.uri) as client:
+        with (
+            Server(
+                ["router", "--configdb", f"127.0.0.1:{config.port}"], tmp_path / "router2"
+            ) as second,
+            MongoClient(second.uri) as client,
+        ):
             assert client.two.c.count_documents({}) == 300
 
 
@@ -63,9 +68,14 @@ def test_ping(server: Server) -> None:
     "arguments",
     [
         ("up", "--replicas", "0"),
-        ("shardsvr", "--pidfilepath", "x"), ("router", "--configdb", "x:1", "--pidfilepath", "k"),
-        ("up", "--tlsMode", "requireTLS"), ("up", "--slowOpSampleRate", "2"), ("up", "--nonsense"),
-        ("up", "--port", "99999999"), ("up", "--setParameter", "nonsense=1"), (),
+        ("shardsvr", "--pidfilepath", "x"),
+        ("router", "--configdb", "x:1", "--pidfilepath", "k"),
+        ("up", "--tlsMode", "requireTLS"),
+        ("up", "--slowOpSampleRate", "2"),
+        ("up", "--nonsense"),
+        ("up", "--port", "99999999"),
+        ("up", "--setParameter", "nonsense=1"),
+        (),
     ],
 )
 def test_flags_not_honoured_exit_2_and_name_themselves(

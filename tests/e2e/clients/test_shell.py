@@ -16,22 +16,39 @@ from support.servers import Server
 
 CARS: list[dict[str, Any]] = [
     {"_id": n, "name": name, "price": price, "was": was, "tags": tags, "by": {"city": city}}
-    for n, (name, price, was, tags, city) in enumerate([
-        ("Fiat 500", 10, 12, ["red", "small"], "Turin"), ("Audi", 30, 30, [], "Ingolstadt"),
-        ("Mini (old)", 20, 5, ["small"], None), ("", 0, 0, ["r"], "Rome"),
-    ])
+    for n, (name, price, was, tags, city) in enumerate(
+        [
+            ("Fiat 500", 10, 12, ["red", "small"], "Turin"),
+            ("Audi", 30, 30, [], "Ingolstadt"),
+            ("Mini (old)", 20, 5, ["small"], None),
+            ("", 0, 0, ["r"], "Rome"),
+        ]
+    )
 ]
 LAMBDAS = (
-    'lambda d: d["price"] > 10', "lambda d: 10 < d['price'] <= 20",
+    'lambda d: d["price"] > 10',
+    "lambda d: 10 < d['price'] <= 20",
     "lambda d: not d['price'] >= 20",
-    'lambda d: d["price"] < d["was"]', 'lambda d: d["price"] * 2 - 10 > d["was"]',
-    'lambda d: "red" in d["tags"]', 'lambda d: "r" in d["tags"]', 'lambda d: "i" in d["name"]',
-    'lambda d: "(old)" in d["name"] or d["name"] == "Audi"', 'lambda d: len(d["tags"]) == 1',
-    'lambda d: len(d["tags"]) > 0', 'lambda d: d["name"].startswith("Fiat")',
-    'lambda d: d["name"].endswith(")")', 'lambda d: d["name"]', 'lambda d: not d["tags"]',
-    'lambda d: d["by"]["city"] is None', 'lambda d: d["by"]["city"] in ("Rome", "Turin")',
-    'lambda d: d["price"] not in [10, 20] and d["was"]', 'lambda d: "tags" in d', "lambda d: True",
-    'lambda d: d.get("price") == 30', "lambda d: False", 'lambda d: d["tags"][0] == "small"',
+    'lambda d: d["price"] < d["was"]',
+    'lambda d: d["price"] * 2 - 10 > d["was"]',
+    'lambda d: "red" in d["tags"]',
+    'lambda d: "r" in d["tags"]',
+    'lambda d: "i" in d["name"]',
+    'lambda d: "(old)" in d["name"] or d["name"] == "Audi"',
+    'lambda d: len(d["tags"]) == 1',
+    'lambda d: len(d["tags"]) > 0',
+    'lambda d: d["name"].startswith("Fiat")',
+    'lambda d: d["name"].endswith(")")',
+    'lambda d: d["name"]',
+    'lambda d: not d["tags"]',
+    'lambda d: d["by"]["city"] is None',
+    'lambda d: d["by"]["city"] in ("Rome", "Turin")',
+    'lambda d: d["price"] not in [10, 20] and d["was"]',
+    'lambda d: "tags" in d',
+    "lambda d: True",
+    'lambda d: d.get("price") == 30',
+    "lambda d: False",
+    'lambda d: d["tags"][0] == "small"',
 )
 
 
@@ -70,22 +87,34 @@ def test_what_has_no_counterpart_is_refused(text: str, why: str) -> None:
 
 def typed(server: Server, *lines: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", "shell", server.uri], input="\n".join(lines), text=True,
-        capture_output=True, timeout=60,
+        [sys.executable, "-m", "psdb", "shell", server.uri],
+        input="\n".join(lines),
+        text=True,
+        capture_output=True,
+        timeout=60,
     )
 
 
 def test_every_word(server: Server) -> None:
     done = typed(
-        server, "create words.cars", "insert [{_id: 1, name: 'Fiat', price: 10}, {name: 'Audi'}]",
-        'query lambda d: d["price"] < 20', "update 1 {price: 12}", "read 1", "list", "delete_doc 1",
-        "clear", "workers", "help",
+        server,
+        "create words.cars",
+        "insert [{_id: 1, name: 'Fiat', price: 10}, {name: 'Audi'}]",
+        'query lambda d: d["price"] < 20',
+        "update 1 {price: 12}",
+        "read 1",
+        "list",
+        "delete_doc 1",
+        "clear",
+        "workers",
+        "help",
     )
     assert (done.returncode, done.stderr) == (0, "")
     lines = done.stdout.splitlines()
     assert lines[:2] == ["made words.cars", "inserted 1"]
     assert lines[3:6] == [
-        '{"_id": 1, "name": "Fiat", "price": 10}', '{"_id": 1, "name": "Fiat", "price": 12}',
+        '{"_id": 1, "name": "Fiat", "price": 10}',
+        '{"_id": 1, "name": "Fiat", "price": 12}',
         '{"_id": 1, "name": "Fiat", "price": 12}',
     ]
     assert "words.cars  2" in " ".join(done.stdout.split()).replace("cars 2", "cars  2")

@@ -15,8 +15,11 @@ from support.servers import Server
 
 def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", "status", *arguments], capture_output=True, text=True,
-        check=False, timeout=60,
+        [sys.executable, "-m", "psdb", "status", *arguments],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
     )
 
 
@@ -28,7 +31,8 @@ def test_the_default_cluster(server: Server) -> None:
     assert status["kind"] == "router"
     (shard,) = [one for one in status["sets"] if one["role"] == "shard"]
     assert (shard["name"], [member["role"] for member in shard["members"]]) == (
-        "shard0", ["PRIMARY"]
+        "shard0",
+        ["PRIMARY"],
     )
     (config,) = [one for one in status["sets"] if one["role"] == "config servers"]
     assert config["members"] == [{"address": "in-process:0", "role": "PRIMARY"}]
@@ -43,7 +47,7 @@ def test_what_psdb_up_prints_is_an_address(server: Server) -> None:
     done = psdb_status(uri, "--json")
     assert json.loads(done.stdout)["address"] == f"127.0.0.1:{server.port}"
     asked = subprocess.run(
-        [sys.executable, "-m", "psdb", "ping", uri], capture_output=True, text=True, check=True,
+        [sys.executable, "-m", "psdb", "ping", uri], capture_output=True, text=True, check=True
     )
     assert asked.stdout == f"127.0.0.1:{server.port} answers\n"
 
@@ -76,20 +80,43 @@ def test_a_server_that_is_away() -> None:
 
 
 def test_what_is_shown() -> None:
-    text = render({
-        "address": "h:1", "version": "1", "kind": "router",
-        "sets": [
-            {"name": "a", "shard": "a", "role": "shard", "term": 3, "draining": True, "members": [
-                {"address": "h:2", "role": "PRIMARY", "lagSeconds": 0.0, "uptimeSeconds": 7300},
-                {"address": "h:3", "role": "SECONDARY", "lagSeconds": 1.5, "uptimeSeconds": 100},
-                {"address": "h:4", "role": "unreachable", "reason": "refused"},
-            ]},
-            {"name": "b", "shard": "b", "role": "shard", "term": None, "members": []},
-        ],
-        "routers": [{"address": "h:1", "up": 600}],
-        "chunks": {"db.c": {"a": 2}, "db.longer": {"a": 1, "b": 12}},
-    })
-    assert text == """\
+    text = render(
+        {
+            "address": "h:1",
+            "version": "1",
+            "kind": "router",
+            "sets": [
+                {
+                    "name": "a",
+                    "shard": "a",
+                    "role": "shard",
+                    "term": 3,
+                    "draining": True,
+                    "members": [
+                        {
+                            "address": "h:2",
+                            "role": "PRIMARY",
+                            "lagSeconds": 0.0,
+                            "uptimeSeconds": 7300,
+                        },
+                        {
+                            "address": "h:3",
+                            "role": "SECONDARY",
+                            "lagSeconds": 1.5,
+                            "uptimeSeconds": 100,
+                        },
+                        {"address": "h:4", "role": "unreachable", "reason": "refused"},
+                    ],
+                },
+                {"name": "b", "shard": "b", "role": "shard", "term": None, "members": []},
+            ],
+            "routers": [{"address": "h:1", "up": 600}],
+            "chunks": {"db.c": {"a": 2}, "db.longer": {"a": 1, "b": 12}},
+        }
+    )
+    assert (
+        text
+        == """\
 PSDB 1, router at h:1
 
 a (shard)  term 3  draining
@@ -105,3 +132,4 @@ routers
 chunks          a       b
 db.c            2       0
 db.longer       1      12"""
+    )

@@ -14,7 +14,8 @@ from psdb.tools.text_files import open_text
 
 CLEAN = "name,price,code\nlamp,1.5,007\nbed,200,12\n"
 DOCUMENTS = [
-    {"name": "lamp", "price": 1.5, "code": "007"}, {"name": "bed", "price": 200, "code": 12},
+    {"name": "lamp", "price": 1.5, "code": "007"},
+    {"name": "bed", "price": 200, "code": 12},
 ]
 
 
@@ -36,8 +37,10 @@ SAME = {
     "UTF-16 with a mark": CLEAN.encode("utf-16"),
     "UTF-16 without one": CLEAN.encode("utf-16-le"),
     "UTF-16, the other way round": CLEAN.encode("utf-16-be"),
-    "semicolons": CLEAN.replace("1.5", "1,5").replace("name,price,code", "name;price;code")
-    .replace("lamp,1,5,007", "lamp;1,5;007").replace("bed,200,12", "bed;200;12"),
+    "semicolons": CLEAN.replace("1.5", "1,5")
+    .replace("name,price,code", "name;price;code")
+    .replace("lamp,1,5,007", "lamp;1,5;007")
+    .replace("bed,200,12", "bed;200;12"),
     "tabs": CLEAN.replace(",", "\t"),
     "a spreadsheet's directive": "sep=;\r\n" + CLEAN.replace(",", ";"),
     "blank lines": CLEAN.replace("\n", "\n\n"),
@@ -86,8 +89,20 @@ def test_numbers_where_the_form_is_certain() -> None:
     cells = ".5,-3,+4,1e3,0.10,00,1_000,0x10,nan,inf,1.,9223372036854775808,1.2.3,-0"
     names = ",".join(f"c{n}" for n in range(cells.count(",") + 1))
     assert list(read(f"{names}\n{cells}\n")[0].values()) == [
-        0.5, -3, 4, 1000.0, 0.1, "00", "1_000", "0x10", "nan", "inf", 1.0,
-        "9223372036854775808", "1.2.3", 0,
+        0.5,
+        -3,
+        4,
+        1000.0,
+        0.1,
+        "00",
+        "1_000",
+        "0x10",
+        "nan",
+        "inf",
+        1.0,
+        "9223372036854775808",
+        "1.2.3",
+        0,
     ]
 
 
@@ -101,9 +116,10 @@ def test_what_looks_meant_otherwise_is_told(row, capsys):
     assert "line 3" in warning
 
 
-@pytest.mark.parametrize(("grace", "rest"), [
-    ("autoCast", [{"n": 2**31, "x": 1.0}]), ("skipField", [{"x": 1.0}]), ("skipRow", []),
-])
+@pytest.mark.parametrize(
+    ("grace", "rest"),
+    [("autoCast", [{"n": 2**31, "x": 1.0}]), ("skipField", [{"x": 1.0}]), ("skipRow", [])],
+)
 def test_a_cell_that_is_not_of_its_type(grace, rest):
     table = f"n.int32();x.double()\n007;1.200,5\n{2**31};1\n"
     found = read(table, "--columnsHaveTypes", "--parseGrace", grace)

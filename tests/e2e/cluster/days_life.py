@@ -53,7 +53,10 @@ class Visitors:
         """Come and go until the day is over."""
         while not self.over.is_set():
             client: Client = MongoClient(
-                self.uri, maxPoolSize=2, socketTimeoutMS=10_000, heartbeatFrequencyMS=30_000,
+                self.uri,
+                maxPoolSize=2,
+                socketTimeoutMS=10_000,
+                heartbeatFrequencyMS=30_000,
                 serverSelectionTimeoutMS=20_000,
                 serverMonitoringMode=random.choice(["poll", "stream"]),
             )
@@ -163,9 +166,9 @@ def live(seconds: float, seed: int) -> None:
             process.start()
         have_faults(cluster, seconds, seed)
         over.set()
-        acknowledged = list(itertools.chain.from_iterable(
-            answers.get(timeout=WAIT_SECONDS_MAX) for _ in visits
-        ))
+        acknowledged = list(
+            itertools.chain.from_iterable(answers.get(timeout=WAIT_SECONDS_MAX) for _ in visits)
+        )
         for shard in cluster.shards:
             cluster.wait_for_primary(shard)
         found = sorted(row["_id"] for row in client.life.items.find({}, {"_id": 1}))

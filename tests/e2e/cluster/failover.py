@@ -156,9 +156,7 @@ def stop_primary(cluster: Cluster, members: list[str]) -> None:
     """Freeze the primary's process for some time."""
     address = _primary(cluster, members)
     cluster.signal(address, signal.SIGSTOP)
-    threading.Timer(
-        STOP_SECONDS, lambda: cluster.signal(address, signal.SIGCONT)
-    ).start()
+    threading.Timer(STOP_SECONDS, lambda: cluster.signal(address, signal.SIGCONT)).start()
 
 
 def step_down(cluster: Cluster, members: list[str]) -> None:
@@ -205,9 +203,9 @@ def play(cluster: Cluster, members: list[str], kinds: list[str]) -> list[Round]:
                 time.sleep(STOP_SECONDS + 1)
             wait_until("all members serve again", lambda: cluster.all_serve(members), 60)
             _settle(work)
-            rounds.append(Round(
-                kind, work.longest_gap(start, time.monotonic()), work.errors[before:]
-            ))
+            rounds.append(
+                Round(kind, work.longest_gap(start, time.monotonic()), work.errors[before:])
+            )
     finally:
         work.end()
     work.check()

@@ -73,8 +73,20 @@ class Service:
         self.data.mkdir(parents=True, exist_ok=True)
         ip("netns", "add", self.namespace)
         ip("link", "set", "lo", "up", inside=self.namespace)
-        ip("link", "add", self._plug, "netns", self.network.hub, "type", "veth",
-           "peer", "name", "eth0", "netns", self.namespace)
+        ip(
+            "link",
+            "add",
+            self._plug,
+            "netns",
+            self.network.hub,
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "eth0",
+            "netns",
+            self.namespace,
+        )
         ip("link", "set", self._plug, "master", "bridge", "up", inside=self.network.hub)
         ip("addr", "add", f"{self.address}/24", "dev", "eth0", inside=self.namespace)
         ip("link", "set", "eth0", "up", inside=self.namespace)
@@ -82,8 +94,19 @@ class Service:
     def _inside(self, command: list[str]) -> list[str]:
         """Return the command line that runs a command as in the service's container."""
         script = 'mount --bind "$0" /data/db && exec "$@"'
-        return ["ip", "netns", "exec", self.namespace, "unshare", "--mount", "sh", "-c", script,
-                str(self.data), *command]
+        return [
+            "ip",
+            "netns",
+            "exec",
+            self.namespace,
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            script,
+            str(self.data),
+            *command,
+        ]
 
     @property
     def _environment(self) -> dict[str, str]:
@@ -97,8 +120,11 @@ class Service:
         """Run the service's command."""
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                self._inside(self.spec["command"]), stdout=log, stderr=log,
-                env=self._environment, start_new_session=True,
+                self._inside(self.spec["command"]),
+                stdout=log,
+                stderr=log,
+                env=self._environment,
+                start_new_session=True,
             )
 
     def healthy(self) -> bool:
@@ -228,13 +254,19 @@ class Network:
 
     def one_offs(self) -> list[Service]:
         """Services that run once: those that are not restarted."""
-        return [service for service in self.services.values()
-                if str(service.spec.get("restart")) == "no"]
+        return [
+            service
+            for service in self.services.values()
+            if str(service.spec.get("restart")) == "no"
+        ]
 
     def daemons(self) -> list[Service]:
         """Services that stay."""
-        return [service for service in self.services.values()
-                if str(service.spec.get("restart")) != "no"]
+        return [
+            service
+            for service in self.services.values()
+            if str(service.spec.get("restart")) != "no"
+        ]
 
     def published(self) -> Iterator[tuple[str, int, Service, int]]:
         """Yield (address, port, service, port inside) of the ports a file publishes."""

@@ -50,9 +50,7 @@ class Writers:
         self.scans = 0
         self._ending = threading.Event()
         routers = cluster.uri.removeprefix("mongodb://").partition("/")[0].split(",")
-        self.routers: list[Client] = [
-            cluster.direct(address) for address in routers
-        ]
+        self.routers: list[Client] = [cluster.direct(address) for address in routers]
         self._threads = [
             *(threading.Thread(target=self._write, args=(number,)) for number in range(WRITERS)),
             threading.Thread(target=self._scan),
@@ -61,9 +59,7 @@ class Writers:
     def load(self) -> None:
         """Insert what is there from the beginning: `k` of writer w is w modulo the writers."""
         items = self.routers[0].get_database("balanced").items
-        items.insert_many([
-            {"_id": k, "k": k, "n": 0, "pad": PAD} for k in range(self.documents)
-        ])
+        items.insert_many([{"_id": k, "k": k, "n": 0, "pad": PAD} for k in range(self.documents)])
         for k in range(self.documents):
             self.known[k % WRITERS].counts[k] = 0
 
@@ -112,9 +108,12 @@ class Writers:
         items = self.routers[-1].balanced.items
         while not self._ending.is_set():
             try:
-                seen = [row["_id"] for row in items.find(
-                    {"_id": {"$lt": self.documents}}, {"_id": 1}, batch_size=500
-                )]
+                seen = [
+                    row["_id"]
+                    for row in items.find(
+                        {"_id": {"$lt": self.documents}}, {"_id": 1}, batch_size=500
+                    )
+                ]
             except PyMongoError:
                 continue  # a cursor does not survive its member
             self.scans += 1
@@ -134,7 +133,8 @@ class Writers:
             assert router.balanced.items.count_documents({}) == len(rows)
             for mine in self.known:
                 wrong = {
-                    k: (found.get(k), n) for k, n in mine.counts.items()
+                    k: (found.get(k), n)
+                    for k, n in mine.counts.items()
                     if found.get(k) != n and k not in mine.unsure
                 }
                 assert not wrong, f"(found, acknowledged): {list(wrong.items())[:10]}"
@@ -201,15 +201,13 @@ def check_rest(cluster: Cluster, client: Client, shards: list[str]) -> None:
 
 def play(cluster: Cluster, documents: int, rounds: list[tuple[str, float]]) -> Writers:
     """Balance from one shard to all under writers, with a kill in each round; check at the end."""
-    shards = sorted({
-        row["replica_set"] for row in cluster.processes() if row["role"] == "shardsvr"
-    })
+    shards = sorted(
+        {row["replica_set"] for row in cluster.processes() if row["role"] == "shardsvr"}
+    )
     writers = Writers(cluster, documents)
     client = writers.routers[0]
     client.admin.command("balancerStop")
-    client.config.settings.update_one(
-        {"_id": "chunksize"}, {"$set": {"value": 1}}, upsert=True
-    )
+    client.config.settings.update_one({"_id": "chunksize"}, {"$set": {"value": 1}}, upsert=True)
     client.admin.command("shardCollection", NS, key={"k": 1})
     writers.load()
     writers.start()
@@ -274,7 +272,8 @@ class Adders:
         assert sorted(row["k"] for row in rows) == sorted(self.counts)
         found = {row["k"]: row["n"] for row in rows}
         wrong = {
-            k: (found[k], n) for k, n in self.counts.items()
+            k: (found[k], n)
+            for k, n in self.counts.items()
             if found[k] != n and k not in self.unsure
         }
         assert not wrong, f"(found, acknowledged): {list(wrong.items())[:10]}"
@@ -282,7 +281,13 @@ class Adders:
 
 
 def change_over_failover(
-    cluster: Cluster, name: str, change: str, victim: str, pause: float, *, gently: bool,
+    cluster: Cluster,
+    name: str,
+    change: str,
+    victim: str,
+    pause: float,
+    *,
+    gently: bool,
     documents: int = 2000,
 ) -> None:
     """Change a collection of a new database, and have a primary fail meanwhile.
@@ -302,9 +307,9 @@ def change_over_failover(
         for address in cluster.uri.removeprefix("mongodb://").partition("/")[0].split(",")
     ]
     client = routers[0]
-    client[name].items.insert_many([
-        {"_id": k, "k": k, "n": 0, "pad": PAD} for k in range(documents)
-    ])
+    client[name].items.insert_many(
+        [{"_id": k, "k": k, "n": 0, "pad": PAD} for k in range(documents)]
+    )
     client[name].items.create_index("k")
     client[name].other.insert_many([{"_id": k} for k in range(100)])
     ns = f"{name}.items"

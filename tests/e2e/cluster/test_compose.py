@@ -13,6 +13,7 @@ from pymongo.errors import PyMongoError
 
 from e2e.cluster.namespaces import ROOT, Network, Service, read_compose, why_not
 from psdb.cli import options
+from support.sources import PACKAGES
 
 COMPOSE = ROOT / "compose.yaml"
 THIRD = ROOT / "compose.third-shard.yaml"
@@ -38,7 +39,9 @@ def until(what: str, ask: Callable[[], Any], seconds: float = WAIT_SECONDS) -> A
 def test_every_service_has_a_command_that_the_program_takes() -> None:
     services = read_compose(COMPOSE, THIRD)
     waited_for = {
-        name for one in (read_compose(COMPOSE), services) for service in one.values()
+        name
+        for one in (read_compose(COMPOSE), services)
+        for service in one.values()
         if isinstance(service.get("depends_on"), dict)
         for name, how in service["depends_on"].items()
         if how == {"condition": "service_completed_successfully"}
@@ -64,9 +67,9 @@ def test_every_service_has_a_command_that_the_program_takes() -> None:
 
 def test_the_image_holds_every_package_and_runs_as_nobody_in_particular() -> None:
     text = (ROOT / "Dockerfile").read_text()
-    packages = sorted(path.parent.name for path in ROOT.glob("*/__init__.py"))
+    directories = {path.relative_to(ROOT).parts[0] for path in PACKAGES.values()}
     copied = re.findall(r"^COPY (\w+) \1$", text, re.MULTILINE)
-    assert sorted(copied) == [*packages, "src"]  # the names that they are imported by
+    assert sorted(copied) == sorted(directories)
     assert "--user-group" in text  # whom the entry point goes on as
     assert 'ENTRYPOINT ["python", "-m", "psdb.container"]' in text
 
@@ -99,8 +102,9 @@ def primary_of(network: Network, *names: str) -> Service:
     def look() -> Service | None:
         for name in names:
             address = network[name].address
-            with MongoClient(address, directConnection=True, serverSelectionTimeoutMS=500,
-                             port=27018) as direct:
+            with MongoClient(
+                address, directConnection=True, serverSelectionTimeoutMS=500, port=27018
+            ) as direct:
                 try:
                     if direct.admin.command("hello").get("isWritablePrimary"):
                         return network[name]
@@ -141,8 +145,12 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
     cut.cut_off()
     try:
         for n in range(330, 360):
-            until(f"insert {n}", lambda n=n: orders.update_one(
-                {"_id": n}, {"$set": {"v": n}}, upsert=True).acknowledged)
+            until(
+                f"insert {n}",
+                lambda n=n: (
+                    orders.update_one({"_id": n}, {"$set": {"v": n}}, upsert=True).acknowledged
+                ),
+            )
     finally:
         cut.plug_in()
     assert orders.count_documents({}) == 360
@@ -161,7 +169,8 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
 @pytest.mark.long
 def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None:
     added = [
-        network.declare(name, spec) for name, spec in read_compose(THIRD).items()
+        network.declare(name, spec)
+        for name, spec in read_compose(THIRD).items()
         if "command" in spec
     ]
     for service in added:
@@ -188,7 +197,9 @@ def test_mongosh_sees_the_shards(network: Network) -> None:
         pytest.skip("mongosh is not installed (see tests/tools.sh)")
     uri = f"mongodb://{network['router2'].address}:27017/shop"
     run = subprocess.run(
-        [str(mongosh), uri, "--quiet", "--eval", "sh.status()"], capture_output=True, text=True,
+        [str(mongosh), uri, "--quiet", "--eval", "sh.status()"],
+        capture_output=True,
+        text=True,
         timeout=90,
     )
     assert run.returncode == 0, run.stderr

@@ -20,6 +20,7 @@ def test_a_days_life() -> None:
     limited = f'ulimit -n {OPEN_FILES_MAX} && exec "$@"'
     done = subprocess.run(
         ["sh", "-c", limited, "sh", sys.executable, str(SCRIPT), str(SECONDS)],
-        capture_output=True, text=True,
+        capture_output=True,
+        text=True,
     )
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]

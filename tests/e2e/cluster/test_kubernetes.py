@@ -27,7 +27,7 @@ def pods() -> dict[str, dict[str, Any]]:
         if one["kind"] == "Service":
             continue
         name, spec = one["metadata"]["name"], one["spec"]
-        container, = spec["template"]["spec"]["containers"]
+        (container,) = spec["template"]["spec"]["containers"]
         service: dict[str, Any] = {"command": container["command"]}
         if one["kind"] == "Job":
             found[name] = {**service, "restart": "no"}

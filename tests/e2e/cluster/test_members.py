@@ -49,9 +49,13 @@ class Members:
         }
         with self.direct(self.servers[0]) as client:
             client.admin.command("replSetInitiate", config)
-        wait_until("all have their roles", lambda: sorted(map(self.state, self.servers)) == [
-            "PRIMARY", *["SECONDARY"] * (len(self.servers) - 1)
-        ])
+        wait_until(
+            "all have their roles",
+            lambda: (
+                sorted(map(self.state, self.servers))
+                == ["PRIMARY", *["SECONDARY"] * (len(self.servers) - 1)]
+            ),
+        )
 
     def direct(self, server: Server) -> Client:
         return MongoClient(f"mongodb://{self.address(server)}/", directConnection=True)
@@ -63,9 +67,12 @@ class Members:
         return names.get(status["myState"], str(status["myState"]))
 
     def secondary(self) -> Server:
-        found: Server = wait_until("a secondary", lambda: next(
-            (server for server in self.servers if self.state(server) == "SECONDARY"), None
-        ))
+        found: Server = wait_until(
+            "a secondary",
+            lambda: next(
+                (server for server in self.servers if self.state(server) == "SECONDARY"), None
+            ),
+        )
         return found
 
     def same_data(self) -> bool:

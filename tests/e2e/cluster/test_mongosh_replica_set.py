@@ -26,7 +26,10 @@ def mongosh(uri: str, script: str) -> str:
     """Run a script and return what it prints."""
     done = subprocess.run(
         [str(MONGOSH), uri, "--quiet", "--norc", "--eval", script],
-        capture_output=True, text=True, timeout=100, check=False,
+        capture_output=True,
+        text=True,
+        timeout=100,
+        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -37,7 +40,10 @@ def last_json(text: str) -> Any:
 
 
 def test_rs_helpers_that_look(replica_set: Cluster) -> None:
-    found = last_json(mongosh(replica_set.uri, """
+    found = last_json(
+        mongosh(
+            replica_set.uri,
+            """
     const r = {};
     db.getSiblingDB('test').c.insertOne({x: 1});
     const status = rs.status();
@@ -50,7 +56,9 @@ def test_rs_helpers_that_look(replica_set: Cluster) -> None:
       .map(e => [e.op, e.o.x]);
     r.info = Object.keys(db.getReplicationInfo()).includes('timeDiff');
     print(JSON.stringify(r));
-    """))
+    """,
+        )
+    )
     assert found["set"] == "rs0"
     assert found["states"] == ["PRIMARY", "SECONDARY", "SECONDARY"]
     assert found["conf"] == ["rs0", 3, [1, 1, 1]]
@@ -60,8 +68,11 @@ def test_rs_helpers_that_look(replica_set: Cluster) -> None:
 
 
 def test_rs_helpers_that_print(replica_set: Cluster) -> None:
-    text = mongosh(replica_set.uri, "print(rs.printReplicationInfo()); "
-                   "print(rs.printSecondaryReplicationInfo()); print(rs.help())")
+    text = mongosh(
+        replica_set.uri,
+        "print(rs.printReplicationInfo()); "
+        "print(rs.printSecondaryReplicationInfo()); print(rs.help())",
+    )
     assert "oplog first event time" in text
     assert "source: 127.0.0.1:" in text
 
@@ -75,11 +86,12 @@ def test_step_down_and_freeze(replica_set: Cluster) -> None:
     after = wait_until("a primary", lambda: replica_set.primary(members))
     assert after != before
     other = next(one for one in members if one not in (before, after))
-    assert last_json(mongosh(
-        f"mongodb://{other}/?directConnection=true",
-        "print(JSON.stringify([rs.freeze(1).ok, rs.freeze(0).ok, "
-        "rs.secondaryOk ? 1 : 0]))",
-    ))[:2] == [1, 1]
+    assert last_json(
+        mongosh(
+            f"mongodb://{other}/?directConnection=true",
+            "print(JSON.stringify([rs.freeze(1).ok, rs.freeze(0).ok, rs.secondaryOk ? 1 : 0]))",
+        )
+    )[:2] == [1, 1]
     wait_until("all serve", lambda: replica_set.all_serve(members))
 
 
@@ -90,21 +102,34 @@ def test_add_and_remove(replica_set: Cluster, tmp_path: Path) -> None:
     arguments = ["shardsvr", "--replSet", "rs0", "--dbpath", str(path), "--keyFile", str(key)]
     with Server(arguments, path) as server:
         host = f"127.0.0.1:{server.port}"
-        added = last_json(mongosh(replica_set.uri, f"""
+        added = last_json(
+            mongosh(
+                replica_set.uri,
+                f"""
         const ok = rs.add({{host: '{host}', priority: 0}}).ok;
         print(JSON.stringify([ok, rs.conf().members.length, rs.conf().version]));
-        """))
+        """,
+            )
+        )
         assert added[:2] == [1, 4]
-        wait_until("it is a secondary", lambda: any(
-            member["name"] == host and member["stateStr"] == "SECONDARY"
-            for member in replica_set.client().admin.command("replSetGetStatus")["members"]
-        ))
+        wait_until(
+            "it is a secondary",
+            lambda: any(
+                member["name"] == host and member["stateStr"] == "SECONDARY"
+                for member in replica_set.client().admin.command("replSetGetStatus")["members"]
+            ),
+        )
         with replica_set.direct(host) as direct:
             assert direct.admin.command("hello")["secondary"]
-        removed = last_json(mongosh(replica_set.uri, f"""
+        removed = last_json(
+            mongosh(
+                replica_set.uri,
+                f"""
         const ok = rs.remove('{host}').ok;
         print(JSON.stringify([ok, rs.conf().members.length]));
-        """))
+        """,
+            )
+        )
         assert removed == [1, 3]
 
 
@@ -112,12 +137,17 @@ def test_initiate_and_reconfigure_from_the_shell(tmp_path: Path) -> None:
     path = tmp_path / "data"
     with Server(["shardsvr", "--replSet", "shell", "--dbpath", str(path)], path) as server:
         uri = f"mongodb://127.0.0.1:{server.port}/?directConnection=true"
-        found = last_json(mongosh(uri, f"""
+        found = last_json(
+            mongosh(
+                uri,
+                f"""
         const r = [rs.initiate({{_id: 'shell', members: [
           {{_id: 0, host: '127.0.0.1:{server.port}'}}]}}).ok];
         while (!db.hello().isWritablePrimary) sleep(50);
         const c = rs.conf(); c.members[0].tags = {{dc: 'east'}};
         r.push(rs.reconfig(c).ok, rs.conf().members[0].tags.dc, rs.status().myState);
         print(JSON.stringify(r));
-        """))
+        """,
+            )
+        )
         assert found == [1, 1, "east", 1]

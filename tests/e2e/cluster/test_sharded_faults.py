@@ -42,7 +42,8 @@ def look_at_it(cluster: Cluster) -> None:
     found = wait_until("all members are at work", lambda: status_of_all_at_work(routers[1]))
     assert found["chunks"] == {"seen.items": {"shard0": 1, "shard1": 1}}
     assert [row["address"].rpartition(":")[2] for row in found["routers"]] == sorted(
-        router.rpartition(":")[2] for router in routers)
+        router.rpartition(":")[2] for router in routers
+    )
     for one in found["sets"]:
         members = one["members"]
         assert [member["address"] for member in members] == sets[one["name"]]
@@ -70,8 +71,11 @@ def status_of_all_at_work(router: str) -> dict[str, Any] | None:
 
 def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", "status", *arguments], capture_output=True, text=True,
-        check=True, timeout=60,
+        [sys.executable, "-m", "psdb", "status", *arguments],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
     )
 
 
@@ -110,6 +114,10 @@ def test_three_shards_balanced_under_kills(tmp_path: Path, number: int) -> None:
         for turn, change in enumerate(CHANGES):
             for victim in KILLS:
                 change_over_failover(
-                    cluster, f"c{turn}{victim}", change, victim, chance.random() * 0.12,
+                    cluster,
+                    f"c{turn}{victim}",
+                    change,
+                    victim,
+                    chance.random() * 0.12,
                     gently=chance.random() < 0.5,
                 )

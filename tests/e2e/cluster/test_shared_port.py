@@ -75,24 +75,50 @@ def test_what_a_lost_connection_had_open_ends(cluster):
         raw = RawClient(cluster.address)
         raw.command(HELLO)
         raw.command({"find": "c", "batchSize": 1, "$db": "lost"})
-        raw.command({
-            "insert": "c", "documents": [{"_id": 9}], "txnNumber": Int64(1), "autocommit": False,
-            "lsid": {"id": Binary.from_uuid(uuid.uuid4())}, "startTransaction": True, "$db": "lost",
-        })
+        raw.command(
+            {
+                "insert": "c",
+                "documents": [{"_id": 9}],
+                "txnNumber": Int64(1),
+                "autocommit": False,
+                "lsid": {"id": Binary.from_uuid(uuid.uuid4())},
+                "startTransaction": True,
+                "$db": "lost",
+            }
+        )
         assert left_open() == {"idleCursor", "idleSession"}
         raw.close()
         wait_until(lambda: not left_open(), 20)
         assert client.lost.c.count_documents({}) == 5
 
 
-@pytest.mark.parametrize(("flags", "said"), [
-    (["--routers", "2"], "is taken"), ([], "needs routers"), (["--replset", "a"], "needs routers"),
-])
+@pytest.mark.parametrize(
+    ("flags", "said"),
+    [
+        (["--routers", "2"], "is taken"),
+        ([], "needs routers"),
+        (["--replset", "a"], "needs routers"),
+    ],
+)
 def test_what_cannot_share_it(cluster, tmp_path, flags, said):
     done = subprocess.run(
-        [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath", str(tmp_path), *flags,
-         "--sharedPort", str(cluster.address[1])],
-        capture_output=True, text=True, timeout=60, check=False,
+        [
+            sys.executable,
+            "-m",
+            "psdb",
+            "up",
+            "--port",
+            "0",
+            "--dbpath",
+            str(tmp_path),
+            *flags,
+            "--sharedPort",
+            str(cluster.address[1]),
+        ],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
     )
     assert (done.returncode, said in done.stderr, list(tmp_path.iterdir())) == (2, True, [])
 

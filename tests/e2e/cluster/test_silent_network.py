@@ -18,15 +18,20 @@ from psdb_wire.pool import ConnectionPool
 from psdb_world.keepalive import SILENT_SECONDS_MAX
 from psdb_world.real import RealNetwork
 
-SERVER = {"server": {
-    "command": ["psdb", "shardsvr", "--port", "27018", "--bind_ip_all"],
-    "healthcheck": {"test": ["CMD", "psdb", "ping", "127.0.0.1:27018"]},
-}}
+SERVER = {
+    "server": {
+        "command": ["psdb", "shardsvr", "--port", "27018", "--bind_ip_all"],
+        "healthcheck": {"test": ["CMD", "psdb", "ping", "127.0.0.1:27018"]},
+    }
+}
 
-MEMBERS = {name: {
-    "command": ["psdb", "shardsvr", "--port", "27018", "--replSet", "rs0", "--bind_ip_all"],
-    "healthcheck": {"test": ["CMD", "psdb", "ping", "127.0.0.1:27018"]},
-} for name in ("a", "b", "c")}
+MEMBERS = {
+    name: {
+        "command": ["psdb", "shardsvr", "--port", "27018", "--replSet", "rs0", "--bind_ip_all"],
+        "healthcheck": {"test": ["CMD", "psdb", "ping", "127.0.0.1:27018"]},
+    }
+    for name in ("a", "b", "c")
+}
 OUTAGE_SECONDS = 27
 """TCP sends again after 25 s, and then after 51."""
 RECOVERY_SECONDS_MAX = 12
@@ -79,8 +84,12 @@ def test_a_set_has_a_primary_soon_after_an_outage_of_all_its_links(tmp_path: Pat
         with MongoClient(addresses[0], directConnection=True) as client:
             client.admin.command("replSetInitiate", {"_id": "rs0", "members": rows})
         with MongoClient(
-            addresses, replicaSet="rs0", serverSelectionTimeoutMS=500, heartbeatFrequencyMS=500,
-            connectTimeoutMS=1000, socketTimeoutMS=1000,
+            addresses,
+            replicaSet="rs0",
+            serverSelectionTimeoutMS=500,
+            heartbeatFrequencyMS=500,
+            connectTimeoutMS=1000,
+            socketTimeoutMS=1000,
         ) as client:
             write(client, 30)
             for member in network.services.values():

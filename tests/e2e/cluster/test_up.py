@@ -20,8 +20,11 @@ from integration.sharding.test_zip_codes import first_session
 def status(cluster: Cluster) -> dict[str, Any]:
     address = f"127.0.0.1:{cluster.processes()[0]['port']}"
     done = subprocess.run(
-        [sys.executable, "-m", "psdb", "status", address, "--json"], capture_output=True,
-        text=True, check=True, timeout=60,
+        [sys.executable, "-m", "psdb", "status", address, "--json"],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
     )
     found: dict[str, Any] = json.loads(done.stdout)
     return found
@@ -41,10 +44,13 @@ def test_a_replica_set_of_one(tmp_path: Path) -> None:
 def test_servers_that_are_interpreters_of_their_own(tmp_path: Path) -> None:
     """As on macOS, where a fork may not go on as it is."""
     cluster = Cluster(tmp_path / "data", "--replset", "solo")
-    cluster.program = ("-c", (
-        "import sys; from psdb import cli, fork_server; fork_server.EXECS = True; "
-        "sys.exit(cli.main())"
-    ))
+    cluster.program = (
+        "-c",
+        (
+            "import sys; from psdb import cli, fork_server; fork_server.EXECS = True; "
+            "sys.exit(cli.main())"
+        ),
+    )
     with cluster:
         cluster.client().test.c.insert_one({"_id": 1})
         (pid,) = cluster.pids().values()
@@ -67,8 +73,7 @@ def test_status_of_a_replica_set(replica_set: Cluster) -> None:
 @pytest.mark.parametrize("how", ["ranged", pytest.param("hashed", marks=pytest.mark.soak)])
 def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
     cluster = Cluster(
-        tmp_path / "data", "--shards", "3", "--replicas", "1", "--configsvrs", "1",
-        "--routers", "2",
+        tmp_path / "data", "--shards", "3", "--replicas", "1", "--configsvrs", "1", "--routers", "2"
     )
     with cluster:
         client = cluster.client()
@@ -77,7 +82,9 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
             client[name].c.insert_many([{"_id": number} for number in range(10)])
         shown = status(cluster)
         assert [one["name"] for one in shown["sets"] if one["role"] == "shard"] == [
-            "shard0", "shard1", "shard2"
+            "shard0",
+            "shard1",
+            "shard2",
         ]
         primaries = {row["primary"] for row in client.config.databases.find()}
         assert primaries == {"shard0", "shard1", "shard2"}
@@ -88,8 +95,10 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
         for address in addresses:
             old = cluster.pids()[address]
             cluster.signal(address, signal.SIGKILL)
-            wait_until("it runs again", lambda address=address, old=old: (
-                cluster.pids().get(address, old) != old))
+            wait_until(
+                "it runs again",
+                lambda address=address, old=old: cluster.pids().get(address, old) != old,
+            )
             wait_until("shard0 serves", lambda: cluster.all_serve(addresses))
         assert "signal SIGKILL" in cluster.errors()
         assert client.one.c.count_documents({}) == 10
@@ -113,9 +122,24 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
 
 def test_a_member_that_cannot_start_ends_it(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "psdb", "up", "--replset", "rs0", "--port", "0", "--dbpath",
-         str(tmp_path), "--setParameter", "nonsense=1"],
-        capture_output=True, text=True, check=False, timeout=60,
+        [
+            sys.executable,
+            "-m",
+            "psdb",
+            "up",
+            "--replset",
+            "rs0",
+            "--port",
+            "0",
+            "--dbpath",
+            str(tmp_path),
+            "--setParameter",
+            "nonsense=1",
+        ],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
     )
     assert done.returncode == 2
     assert "rs0-0 cannot start" in done.stderr
@@ -125,8 +149,18 @@ def test_a_member_that_cannot_start_ends_it(tmp_path: Path) -> None:
 def test_the_first_client_finds_all_shards(tmp_path: Path) -> None:
     """One that does not wait for the line "PSDB is ready", but for the port."""
     cluster = Cluster(tmp_path / "data")
-    command = [sys.executable, "-m", "psdb", "up", "--shards", "2", "--port", "0",
-               "--dbpath", str(cluster.dbpath)]
+    command = [
+        sys.executable,
+        "-m",
+        "psdb",
+        "up",
+        "--shards",
+        "2",
+        "--port",
+        "0",
+        "--dbpath",
+        str(cluster.dbpath),
+    ]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
             wait_until("the ports are chosen", (cluster.dbpath / "cluster.json").exists)

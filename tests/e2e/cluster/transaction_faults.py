@@ -58,9 +58,7 @@ class Transfers:
             while not self._ending.is_set():
                 source, target = chance.sample(range(-ACCOUNTS // 2, ACCOUNTS // 2), 2)
 
-                def transfer(
-                    session: Any, source: int = source, target: int = target
-                ) -> None:
+                def transfer(session: Any, source: int = source, target: int = target) -> None:
                     for k, money in ((source, -1), (target, 1)):
                         change = {"$inc": {"money": money, "moves": 1}}
                         found = accounts.update_one({"k": k}, change, session=session)
@@ -100,9 +98,9 @@ def play(cluster: Cluster, rounds: int, seed: int = 0) -> Transfers:
     client.admin.command("split", "bank.accounts", middle={"k": 0})
     client.admin.command("moveChunk", "bank.accounts", find={"k": -1}, to="shard0")
     client.admin.command("moveChunk", "bank.accounts", find={"k": 0}, to="shard1")
-    client.bank.accounts.insert_many([
-        {"k": k, "money": 0, "moves": 0} for k in range(-ACCOUNTS // 2, ACCOUNTS // 2)
-    ])
+    client.bank.accounts.insert_many(
+        [{"k": k, "money": 0, "moves": 0} for k in range(-ACCOUNTS // 2, ACCOUNTS // 2)]
+    )
     transfers = Transfers(cluster)
     transfers.start()
     try:
@@ -122,7 +120,7 @@ def play(cluster: Cluster, rounds: int, seed: int = 0) -> Transfers:
     assert not transfers.errors, transfers.errors[:5]
     assert (total, moves) == (0, 2 * transfers.done)
     for name in PARTIES[:2]:
-        wait_until("equal data", lambda name=name: cluster.same_data(
-            cluster.addresses(name), "bank"
-        ))
+        wait_until(
+            "equal data", lambda name=name: cluster.same_data(cluster.addresses(name), "bank")
+        )
     return transfers

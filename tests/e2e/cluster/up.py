@@ -72,8 +72,12 @@ class Cluster:
         errors = (self.dbpath.parent / f"{self.dbpath.name}.err").open("ab")
         with errors:
             self.process = subprocess.Popen(
-                [self.python, *self.program, *self._arguments], stdout=subprocess.PIPE,
-                stderr=errors, stdin=subprocess.DEVNULL, cwd=self.checkout, text=True,
+                [self.python, *self.program, *self._arguments],
+                stdout=subprocess.PIPE,
+                stderr=errors,
+                stdin=subprocess.DEVNULL,
+                cwd=self.checkout,
+                text=True,
             )
         for files in (self.dbpath / "*.log", self.dbpath.parent / f"{self.dbpath.name}.err"):
             LOGS.watch(files, lambda: self.process.poll() is None)
@@ -112,7 +116,9 @@ class Cluster:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None,
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
         for pid in list(self.pids().values()):
@@ -130,7 +136,8 @@ class Cluster:
     def addresses(self, replica_set: str) -> list[str]:
         """Return the members of a set."""
         return [
-            f"127.0.0.1:{row['port']}" for row in self.processes()
+            f"127.0.0.1:{row['port']}"
+            for row in self.processes()
             if row["replica_set"] == replica_set
         ]
 
@@ -152,7 +159,8 @@ class Cluster:
             if fields[0] != "Z" and "--supervised" in words and "--port" in words[:-1]:
                 ports[int(entry.name)] = words[words.index("--port") + 1]
         return {
-            f"127.0.0.1:{port}": pid for pid, port in ports.items()
+            f"127.0.0.1:{port}": pid
+            for pid, port in ports.items()
             if parents.get(parents[pid]) == self.process.pid
         }
 
@@ -197,7 +205,9 @@ class Cluster:
         """Return the member of a set that says it is the primary."""
         for address in addresses:
             with MongoClient(
-                f"mongodb://{address}/", directConnection=True, serverSelectionTimeoutMS=500,
+                f"mongodb://{address}/",
+                directConnection=True,
+                serverSelectionTimeoutMS=500,
                 socketTimeoutMS=500,
             ) as client:
                 try:
@@ -212,7 +222,9 @@ class Cluster:
         states = []
         for address in addresses:
             with MongoClient(
-                f"mongodb://{address}/", directConnection=True, serverSelectionTimeoutMS=500,
+                f"mongodb://{address}/",
+                directConnection=True,
+                serverSelectionTimeoutMS=500,
                 socketTimeoutMS=500,
             ) as client:
                 hello = client.admin.command("hello")
@@ -221,9 +233,7 @@ class Cluster:
 
     def same_data(self, addresses: list[str], database: str) -> bool:
         """Tell whether all members of a set hold the same documents."""
-        digests = [
-            self.direct(address)[database].command("dbHash")["md5"] for address in addresses
-        ]
+        digests = [self.direct(address)[database].command("dbHash")["md5"] for address in addresses]
         return len(set(digests)) == 1
 
 

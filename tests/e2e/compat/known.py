@@ -88,7 +88,6 @@ class KnownFailures:
                 elif outcome.result == "passed" and outcome.id in self.single:
                     verdict.fixed.append(outcome.id)
         verdict.unused = [
-            test for test in self.single
-            if test.partition("::")[0] in files and test not in seen
+            test for test in self.single if test.partition("::")[0] in files and test not in seen
         ]
         return verdict

@@ -80,12 +80,22 @@ def pytest_runtest_logfinish(nodeid: str) -> None:
 
 def pytest_collectreport(report: pytest.CollectReport) -> None:
     if report.failed:
-        _write({
-            "id": report.nodeid, "event": "end", "outcome": "failed", "seconds": 0,
-            "text": "not collected: " + _text_of(report),
-        })
+        _write(
+            {
+                "id": report.nodeid,
+                "event": "end",
+                "outcome": "failed",
+                "seconds": 0,
+                "text": "not collected: " + _text_of(report),
+            }
+        )
     elif report.skipped:
-        _write({
-            "id": report.nodeid, "event": "end", "outcome": "skipped", "seconds": 0,
-            "text": _text_of(report),
-        })
+        _write(
+            {
+                "id": report.nodeid,
+                "event": "end",
+                "outcome": "skipped",
+                "seconds": 0,
+                "text": _text_of(report),
+            }
+        )

@@ -89,8 +89,11 @@ def _start(topology: str, dbpath: Path) -> Iterator[Callable[[], int]]:
     if topology == "secured":  # the suite finds that out, and makes its user, by itself
         folder = suite.fetch() / "test" / "certificates"
         flags += (
-            "--tlsCertificateKeyFile", str(folder / "server.pem"),
-            "--tlsCAFile", str(folder / "ca.pem"), "--tlsAllowConnectionsWithoutCertificates",
+            "--tlsCertificateKeyFile",
+            str(folder / "server.pem"),
+            "--tlsCAFile",
+            str(folder / "ca.pem"),
+            "--tlsAllowConnectionsWithoutCertificates",
         )
     if flags:
         first = _ROUTER_PORT if topology == "sharded" else 0
@@ -208,8 +211,7 @@ def _recorded(files: list[str]) -> dict[str, list[suite.FileRun]]:
         records = {name: record_of(topology, name) for name in files}
         if all(record.with_suffix(".done").exists() for record in records.values()):
             found[topology] = [
-                run for name, record in records.items()
-                for run in suite.read_record([name], record)
+                run for name, record in records.items() for run in suite.read_record([name], record)
             ]
     return found
 

@@ -65,9 +65,22 @@ def fetch() -> Path:
         return FOLDER
     downloads = CACHE / "downloads"
     command = [
-        sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check",
-        "--retries", "2", "--timeout", "20", "--no-deps", "--no-binary", "pymongo",
-        "--dest", str(downloads), f"pymongo=={VERSION}",
+        sys.executable,
+        "-m",
+        "pip",
+        "download",
+        "--quiet",
+        "--disable-pip-version-check",
+        "--retries",
+        "2",
+        "--timeout",
+        "20",
+        "--no-deps",
+        "--no-binary",
+        "pymongo",
+        "--dest",
+        str(downloads),
+        f"pymongo=={VERSION}",
     ]
     try:
         done = subprocess.run(command, capture_output=True, timeout=FETCH_SECONDS_MAX)
@@ -159,9 +172,23 @@ def run_files(names: Sequence[str], port: int, record: Path, seconds_max: float)
     record.parent.mkdir(parents=True, exist_ok=True)
     record.write_text("", encoding="utf-8")
     command = [
-        sys.executable, "-m", "pytest", *(f"test/{name}" for name in names), "-o", "addopts=",
-        "-m", "default", "-p", "recorder", "-p", "no:cacheprovider", "-q", "--tb=line",
-        "--no-header", f"--timeout={TEST_SECONDS_MAX}", "--timeout-method=signal",
+        sys.executable,
+        "-m",
+        "pytest",
+        *(f"test/{name}" for name in names),
+        "-o",
+        "addopts=",
+        "-m",
+        "default",
+        "-p",
+        "recorder",
+        "-p",
+        "no:cacheprovider",
+        "-q",
+        "--tb=line",
+        "--no-header",
+        f"--timeout={TEST_SECONDS_MAX}",
+        "--timeout-method=signal",
     ]
     env = os.environ | {
         "DB_IP": "127.0.0.1",
@@ -172,7 +199,12 @@ def run_files(names: Sequence[str], port: int, record: Path, seconds_max: float)
     }
     with record.with_suffix(".out").open("wb") as out:
         process = subprocess.Popen(
-            command, cwd=fetch(), env=env, stdin=subprocess.DEVNULL, stdout=out, stderr=out,
+            command,
+            cwd=fetch(),
+            env=env,
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
             start_new_session=True,
         )
         ended_early = ""

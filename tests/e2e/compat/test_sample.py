@@ -69,12 +69,16 @@ def outcome(name: str, result: str) -> Outcome:
 
 def test_list_judges_a_run() -> None:
     known = KnownFailures(KNOWN)
-    a = FileRun("test_a.py", [
-        outcome("test_a.py::T::one", "passed"),
-        outcome("test_a.py::T::two", "failed"),
-        outcome("test_a.py::T::param[x-1]", "failed"),
-        outcome("test_a.py::T::moody", "passed"),
-    ], "")
+    a = FileRun(
+        "test_a.py",
+        [
+            outcome("test_a.py::T::one", "passed"),
+            outcome("test_a.py::T::two", "failed"),
+            outcome("test_a.py::T::param[x-1]", "failed"),
+            outcome("test_a.py::T::moody", "passed"),
+        ],
+        "",
+    )
     b = FileRun("test_b.py", [outcome("test_b.py::T::any", "failed")], "ended at its limit")
     verdict = known.judge([a, b])
     assert verdict.fixed == ["test_a.py::T::one"]
@@ -96,6 +100,7 @@ def test_record_of_a_run_that_hung(tmp_path: Path) -> None:
     )
     (run,) = suite.read_record(["test_a.py"], record)
     assert [(found.id, found.result) for found in run.outcomes] == [
-        ("test_a.py::T::one", "not eligible"), ("test_a.py::T::two", "failed"),
+        ("test_a.py::T::one", "not eligible"),
+        ("test_a.py::T::two", "failed"),
     ]
     assert run.ended_early == "ended at its limit of 7 s"

@@ -50,9 +50,7 @@ def test_other_pages_ask_nothing(dashboard: Dashboard, origin: str | None) -> No
     ("/api/documents", b"{}", 400), ("/api/documents", b'{"db":"a b","collection":"x"}', 400),
     ("/api/documents", b'{"db":"a","collection":"x","skip":"y"}', 400),
 ])  # fmt: skip
-def test_bad_requests_are_told(
-    dashboard: Dashboard, path: str, body: bytes, status: int
-) -> None:
+def test_bad_requests_are_told(dashboard: Dashboard, path: str, body: bytes, status: int) -> None:
     found = dashboard.send("POST", path, body)
     assert found[0] == status
     assert json.loads(found[2])["error"]

@@ -50,9 +50,10 @@ def test_what_happens_shows_within_two_seconds(
     browser: Browser, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     path = tmp_path_factory.mktemp("two") / "data"
-    with Cluster(path, "--shards", "2", "--replicas", "3") as cluster, Dashboard(
-        cluster.uri
-    ) as dashboard:
+    with (
+        Cluster(path, "--shards", "2", "--replicas", "3") as cluster,
+        Dashboard(cluster.uri) as dashboard,
+    ):
         client = cluster.client()
         client.admin.command("shardCollection", "shop.orders", key={"n": 1})
         client.admin.command("split", "shop.orders", middle={"n": 0})
@@ -149,8 +150,11 @@ def test_charts(browser: Browser, dashboard: Dashboard, data: str) -> None:
 
 def test_it_fits_every_screen(browser: Browser, dashboard: Dashboard, data: str) -> None:
     colours = set()
-    for place, part in (("", ".set"), (f"data/{data}/things", "table"),
-                        (f"data/{data}/things/chart", ".bars")):
+    for place, part in (
+        ("", ".set"),
+        (f"data/{data}/things", "table"),
+        (f"data/{data}/things/chart", ".bars"),
+    ):
         browser.does("await page.goto(value)", f"{dashboard.url}#/{place}")
         browser.waits_for(part)
         for width in (360, 800, 1400):
@@ -158,9 +162,11 @@ def test_it_fits_every_screen(browser: Browser, dashboard: Dashboard, data: str)
             assert browser.does(OVERFLOW) <= 0, (place, width)
     for scheme in ("dark", "light"):
         browser.does("await page.emulateMedia({colorScheme: value})", scheme)
-        colours.add(browser.does(
-            "return page.evaluate(() => getComputedStyle(document.body).backgroundColor)"
-        ))
+        colours.add(
+            browser.does(
+                "return page.evaluate(() => getComputedStyle(document.body).backgroundColor)"
+            )
+        )
     assert len(colours) == 2
 
 

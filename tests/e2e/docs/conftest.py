@@ -19,8 +19,11 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """Give a cluster in a folder where the page's relative paths are right."""
     with Server.up(tmp_path_factory.mktemp("session") / "psdb-data") as server:
         done = subprocess.run(
-            [sys.executable, str(SCRIPT), "--uri", server.uri], capture_output=True, text=True,
-            timeout=60, check=False,
+            [sys.executable, str(SCRIPT), "--uri", server.uri],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
         )
         assert done.returncode == 0, done.stdout + done.stderr
         yield server

@@ -63,13 +63,11 @@ def test_a_name_that_nobody_listed_is_noticed(
         generate.build(answers)
 
 
-def test_what_the_tables_lose_the_page_loses(
-    answers: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_the_tables_lose_the_page_loses(answers: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     from psdb_query.expressions import table
 
     monkeypatch.setitem(table.OPERATORS, "$add", None)
-    expressions, = [s for s in generate.build(answers) if s.title == "Expressions"]
+    (expressions,) = [s for s in generate.build(answers) if s.title == "Expressions"]
     assert ("arithmetic", "$add") in [(g, e.name) for g, e in expressions.of("no")]
     assert ("arithmetic", "$subtract") in [(g, e.name) for g, e in expressions.of("yes")]
 

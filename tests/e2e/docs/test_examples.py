@@ -42,9 +42,7 @@ def test_every_record_is_there_with_its_types(db: Any) -> None:
     stored = {document["_id"]: document for document in db.zips.find()}
     assert len(ZIPS) > 40_000
     assert stored == {document["_id"]: document for document in ZIPS}
-    assert stored["90210"]["location"] == {
-        "type": "Point", "coordinates": [-118.4065, 34.0901],
-    }
+    assert stored["90210"]["location"] == {"type": "Point", "coordinates": [-118.4065, 34.0901]}
     assert stored["90210"]["area_codes"][0] == 213
     assert list(db.countries.find()) == COUNTRIES
 
@@ -54,23 +52,31 @@ def test_the_indexes_are_there(db: Any) -> None:
 
 
 def test_states_with_most_zip_codes(db: Any) -> None:
-    rows = list(db.zips.aggregate([
-        {"$group": {"_id": "$state", "zips": {"$sum": 1}}},
-        {"$sort": {"zips": -1, "_id": 1}},
-        {"$limit": 10},
-    ]))
+    rows = list(
+        db.zips.aggregate(
+            [
+                {"$group": {"_id": "$state", "zips": {"$sum": 1}}},
+                {"$sort": {"zips": -1, "_id": 1}},
+                {"$limit": 10},
+            ]
+        )
+    )
     counted = Counter(z["state"] for z in ZIPS)
     expected = sorted(counted.items(), key=lambda row: (-row[1], row[0]))[:10]
     assert [(row["_id"], row["zips"]) for row in rows] == expected
 
 
 def test_cities_with_most_zip_codes(db: Any) -> None:
-    rows = list(db.zips.aggregate([
-        {"$match": {"type": {"$ne": "MILITARY"}}},
-        {"$group": {"_id": {"city": "$city", "state": "$state"}, "zips": {"$sum": 1}}},
-        {"$sort": {"zips": -1, "_id.city": 1, "_id.state": 1}},
-        {"$limit": 20},
-    ]))
+    rows = list(
+        db.zips.aggregate(
+            [
+                {"$match": {"type": {"$ne": "MILITARY"}}},
+                {"$group": {"_id": {"city": "$city", "state": "$state"}, "zips": {"$sum": 1}}},
+                {"$sort": {"zips": -1, "_id.city": 1, "_id.state": 1}},
+                {"$limit": 20},
+            ]
+        )
+    )
     counted = Counter((z["city"], z["state"]) for z in ZIPS if z["type"] != "MILITARY")
     expected = sorted(counted.items(), key=lambda row: (-row[1], row[0]))[:20]
     assert [((r["_id"]["city"], r["_id"]["state"]), r["zips"]) for r in rows] == expected
@@ -81,7 +87,8 @@ def test_zip_codes_in_a_box(db: Any) -> None:
     box = {"$geoWithin": {"$box": [[west, south], [east, north]]}}
     found = sorted(z["_id"] for z in db.zips.find({"location": box}, {"_id": 1}))
     assert found == sorted(
-        z["_id"] for z in ZIPS
+        z["_id"]
+        for z in ZIPS
         if west <= z["location"]["coordinates"][0] <= east
         and south <= z["location"]["coordinates"][1] <= north
     )
@@ -123,9 +130,7 @@ def test_an_index_is_used_and_says_the_same(db: Any) -> None:
     plan = db.zips.find(query).explain()["queryPlanner"]["winningPlan"]
     assert "'indexName': 'state_1_city_1'" in str(plan)
     found = sorted(z["_id"] for z in db.zips.find(query))
-    assert found == sorted(
-        z["_id"] for z in ZIPS if z["state"] == "NM" and "T" <= z["city"] < "U"
-    )
+    assert found == sorted(z["_id"] for z in ZIPS if z["state"] == "NM" and "T" <= z["city"] < "U")
     assert sorted(z["_id"] for z in db.zips.find(query).hint({"$natural": 1})) == found
 
 
@@ -137,8 +142,11 @@ def test_area_codes_through_an_array_index(db: Any) -> None:
 
 @needs_countries
 def test_countries_by_region_and_area(db: Any) -> None:
-    rows = list(db.countries.find({"region": "Europe"}, {"name.common": 1, "area": 1})
-                .sort("area", -1).limit(5))
+    rows = list(
+        db.countries.find({"region": "Europe"}, {"name.common": 1, "area": 1})
+        .sort("area", -1)
+        .limit(5)
+    )
     europe = [c for c in COUNTRIES if c["region"] == "Europe" and "area" in c]
     largest = sorted(europe, key=lambda c: -c["area"])[:5]
     assert rows == [
@@ -146,10 +154,19 @@ def test_countries_by_region_and_area(db: Any) -> None:
         for c in largest
     ]
     regions = {
-        row["_id"]: row for row in db.countries.aggregate([
-            {"$group": {"_id": "$region", "countries": {"$sum": 1}, "area": {"$sum": "$area"},
-                        "largest": {"$max": "$area"}}},
-        ])
+        row["_id"]: row
+        for row in db.countries.aggregate(
+            [
+                {
+                    "$group": {
+                        "_id": "$region",
+                        "countries": {"$sum": 1},
+                        "area": {"$sum": "$area"},
+                        "largest": {"$max": "$area"},
+                    }
+                }
+            ]
+        )
     }
     areas: dict[str, list[float]] = defaultdict(list)
     for country in COUNTRIES:
@@ -163,28 +180,48 @@ def test_countries_by_region_and_area(db: Any) -> None:
 
 @needs_countries
 def test_neighbours_by_lookup(db: Any) -> None:
-    rows = list(db.countries.aggregate([
-        {"$match": {"_id": "FRA"}},
-        {"$lookup": {"from": "countries", "localField": "borders", "foreignField": "_id",
-                     "as": "neighbour"}},
-        {"$unwind": "$neighbour"},
-        {"$sort": {"neighbour.area": -1}},
-        {"$project": {"_id": 0, "name": "$neighbour.name.common"}},
-    ]))
-    neighbours = sorted((BY_CODE[code] for code in BY_CODE["FRA"]["borders"]),
-                        key=lambda c: -c["area"])
+    rows = list(
+        db.countries.aggregate(
+            [
+                {"$match": {"_id": "FRA"}},
+                {
+                    "$lookup": {
+                        "from": "countries",
+                        "localField": "borders",
+                        "foreignField": "_id",
+                        "as": "neighbour",
+                    }
+                },
+                {"$unwind": "$neighbour"},
+                {"$sort": {"neighbour.area": -1}},
+                {"$project": {"_id": 0, "name": "$neighbour.name.common"}},
+            ]
+        )
+    )
+    neighbours = sorted(
+        (BY_CODE[code] for code in BY_CODE["FRA"]["borders"]), key=lambda c: -c["area"]
+    )
     assert [row["name"] for row in rows] == [c["name"]["common"] for c in neighbours]
 
 
 @needs_countries
 def test_how_far_one_can_walk(db: Any) -> None:
-    row, = db.countries.aggregate([
-        {"$match": {"_id": "PRT"}},
-        {"$graphLookup": {"from": "countries", "startWith": "$borders",
-                          "connectFromField": "borders", "connectToField": "_id",
-                          "as": "reached", "depthField": "borders_between"}},
-        {"$project": {"reached._id": 1, "reached.borders_between": 1}},
-    ])
+    (row,) = db.countries.aggregate(
+        [
+            {"$match": {"_id": "PRT"}},
+            {
+                "$graphLookup": {
+                    "from": "countries",
+                    "startWith": "$borders",
+                    "connectFromField": "borders",
+                    "connectToField": "_id",
+                    "as": "reached",
+                    "depthField": "borders_between",
+                }
+            },
+            {"$project": {"reached._id": 1, "reached.borders_between": 1}},
+        ]
+    )
     depths: dict[str, int] = {}
     front, depth = list(BY_CODE["PRT"]["borders"]), 0
     while front:
@@ -197,11 +234,15 @@ def test_how_far_one_can_walk(db: Any) -> None:
 
 @needs_countries
 def test_languages_through_objects(db: Any) -> None:
-    rows = list(db.countries.aggregate([
-        {"$project": {"language": {"$objectToArray": "$languages"}}},
-        {"$unwind": "$language"},
-        {"$sortByCount": "$language.v"},
-    ]))
+    rows = list(
+        db.countries.aggregate(
+            [
+                {"$project": {"language": {"$objectToArray": "$languages"}}},
+                {"$unwind": "$language"},
+                {"$sortByCount": "$language.v"},
+            ]
+        )
+    )
     counted = Counter(name for c in COUNTRIES for name in c["languages"].values())
     assert {row["_id"]: row["count"] for row in rows} == counted
     counts = [row["count"] for row in rows]
@@ -210,17 +251,28 @@ def test_languages_through_objects(db: Any) -> None:
 
 @needs_countries
 def test_zip_codes_abroad_by_country(db: Any) -> None:
-    rows = list(db.zips.aggregate([
-        {"$match": {"country": {"$exists": True, "$ne": "US"}}},
-        {"$lookup": {"from": "countries", "localField": "country", "foreignField": "cca2",
-                     "as": "place"}},
-        {"$unwind": "$place"},
-        {"$group": {"_id": "$place.name.common", "zips": {"$sum": 1}}},
-    ]))
+    rows = list(
+        db.zips.aggregate(
+            [
+                {"$match": {"country": {"$exists": True, "$ne": "US"}}},
+                {
+                    "$lookup": {
+                        "from": "countries",
+                        "localField": "country",
+                        "foreignField": "cca2",
+                        "as": "place",
+                    }
+                },
+                {"$unwind": "$place"},
+                {"$group": {"_id": "$place.name.common", "zips": {"$sum": 1}}},
+            ]
+        )
+    )
     names = {c["cca2"]: c["name"]["common"] for c in COUNTRIES}
     counted = Counter(
-        names[z["country"]] for z in ZIPS if z.get("country", "US") != "US"
-        and z["country"] in names
+        names[z["country"]]
+        for z in ZIPS
+        if z.get("country", "US") != "US" and z["country"] in names
     )
     assert {row["_id"]: row["zips"] for row in rows} == counted
 

@@ -24,7 +24,7 @@ needs_countries = pytest.mark.skipif(
 
 
 def test_the_loader_is_named() -> None:
-    loading, = [block for block in blocks(PAGE, "sh", "pymongo") if "python" in block]
+    (loading,) = [block for block in blocks(PAGE, "sh", "pymongo") if "python" in block]
     assert f".venv/bin/python {SCRIPT.relative_to(ROOT)}" in loading.splitlines()
 
 
@@ -38,17 +38,21 @@ def test_the_python_session(world: Server) -> None:
 @pytest.mark.skipif(not MONGOSH.exists(), reason="mongosh is not there: run tests/tools.sh")
 @needs_countries
 def test_the_mongosh_session(world: Server) -> None:
-    typing, = blocks(PAGE, "js", "mongosh")
+    (typing,) = blocks(PAGE, "js", "mongosh")
     typed = [line.removeprefix(PROMPT) for line in typing.splitlines() if PROMPT in line]
     shown = [part.partition("\n")[2].strip() for part in typing.split(PROMPT)[1:]]
     uri = f"mongodb://127.0.0.1:{world.port}/world"
     done = subprocess.run(
-        [str(MONGOSH), uri, "--norc", "--quiet"], input="\n".join(typed) + "\n",
-        capture_output=True, text=True, timeout=60, check=False,
+        [str(MONGOSH), uri, "--norc", "--quiet"],
+        input="\n".join(typed) + "\n",
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     answers = [part.strip() for part in done.stdout.split(PROMPT.strip())[1:]]
-    assert answers[:len(shown)] == shown
+    assert answers[: len(shown)] == shown
 
 
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not there")
@@ -56,14 +60,18 @@ def test_the_mongosh_session(world: Server) -> None:
 def test_the_files(world: Server) -> None:
     """Runs last: it stops the server, so that the data files are complete."""
     world.stop()
-    typing, = blocks(PAGE, "console", "The data are text")
+    (typing,) = blocks(PAGE, "console", "The data are text")
     steps = [step.partition("\n") for step in typing.split("$ ")[1:]]
     assert len(steps) > 3
     for command, _, shown in steps:
         if '"u"' in command and not MONGOSH.exists():
             continue
         done = subprocess.run(
-            ["bash", "-c", command], capture_output=True, text=True, timeout=60, check=False,
+            ["bash", "-c", command],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
             cwd=world.dbpath.parent,
         )
         assert done.returncode == 0, done.stderr
@@ -72,7 +80,7 @@ def test_the_files(world: Server) -> None:
 
 @pytest.mark.slow
 def test_the_cluster_of_processes(tmp_path: Path) -> None:
-    commands, = blocks(PAGE, "sh", "A cluster of processes")
+    (commands,) = blocks(PAGE, "sh", "A cluster of processes")
     ports: dict[str, int] = {}
     with contextlib.ExitStack() as stack:
         for line in commands.splitlines():

@@ -35,7 +35,8 @@ def answer(example, names):
 def test_the_answers_are_the_same_as_far_as_the_engine_has_them(engine, tmp_path):
     text = "\n".join(blocks(PAGE, "python", "pymongo"))
     examples = [
-        one for one in doctest.DocTestParser().get_examples(text)
+        one
+        for one in doctest.DocTestParser().get_examples(text)
         if "MongoClient" not in one.source and not one.source.startswith("plan")
     ]
     with other_engine(engine, tmp_path) as host, ShardedCluster(shards=1) as cluster:

@@ -28,7 +28,8 @@ def defined(path: Path) -> set[str]:
             names.add(node.name)
         if isinstance(node, ast.ClassDef):
             names |= {
-                f"{node.name}.{item.name}" for item in node.body
+                f"{node.name}.{item.name}"
+                for item in node.body
                 if isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef)
             }
         targets = [node.target] if isinstance(node, ast.AnnAssign) else getattr(node, "targets", ())
@@ -68,14 +69,17 @@ def flags_of(command: str) -> set[str]:
     from psdb.cli.options import build_parser
 
     parser = build_parser()
-    choices, = (
-        action.choices for action in parser._actions
+    (choices,) = (
+        action.choices
+        for action in parser._actions
         if isinstance(action, argparse._SubParsersAction)
     )
     return {
-        option for action in choices[command]._actions
+        option
+        for action in choices[command]._actions
         if action.help not in (argparse.SUPPRESS, None)
-        for option in action.option_strings if option.startswith("--")
+        for option in action.option_strings
+        if option.startswith("--")
     }
 
 
@@ -109,7 +113,8 @@ def test_every_exit_code_is_described() -> None:
     codes = {0, 1, options.EXIT_BAD_OPTIONS}
     for module in (program, serve):
         codes |= {
-            value for name, value in vars(module).items()
+            value
+            for name, value in vars(module).items()
             if name.startswith("EXIT_") and isinstance(value, int)
         }
     table = OPERATIONS.split("\n## Exit codes", 1)[1].split("\n## ", 1)[0]
@@ -117,9 +122,7 @@ def test_every_exit_code_is_described() -> None:
 
 
 def test_every_log_id_of_the_store_is_described() -> None:
-    text = "".join(
-        path.read_text(encoding="utf-8") for path in (ROOT / "psdb_store").rglob("*.py")
-    )
+    text = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "psdb_store").rglob("*.py"))
     ids = set(re.findall(r"\b(7100\d{3})\b", text))
     assert ids
     assert ids <= set(re.findall(r"\b(7100\d{3})\b", OPERATIONS))

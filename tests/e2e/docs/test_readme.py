@@ -12,7 +12,7 @@ from support.servers import Server
 
 
 def test_the_first_documents(server: Server) -> None:
-    typing, = blocks("README.md", "python", "Start")
+    (typing,) = blocks("README.md", "python", "Start")
     for _ in range(2):
         with session() as names:
             run_python(typing, {DEFAULT_PORT: server.port}, names)
@@ -33,7 +33,9 @@ def test_clusters_do_not_get_in_each_others_way() -> None:
     """Whoever types one command after another, `make run` first, finds folder and ports free."""
     parser = build_parser()
     lines = [
-        line for block in blocks("README.md", "sh", "Start") for line in block.splitlines()
+        line
+        for block in blocks("README.md", "sh", "Start")
+        for line in block.splitlines()
         if line.startswith(".venv/bin/psdb up ")
     ]
     found = [parser.parse_args(shlex.split(line)[1:]) for line in ["psdb up", *lines]]

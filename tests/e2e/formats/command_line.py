@@ -35,8 +35,18 @@ SAMPLES = {
 }
 """Values by what the help calls them."""
 SETTINGS = (
-    True, False, 1, 2.5, 27018, "all", "disabled", "file", "127.0.0.1:27018", "router",
-    "configsvr", "shardsvr",
+    True,
+    False,
+    1,
+    2.5,
+    27018,
+    "all",
+    "disabled",
+    "file",
+    "127.0.0.1:27018",
+    "router",
+    "configsvr",
+    "shardsvr",
 )
 ROLES = ("up", "router", "shardsvr", "configsvr")
 INTERNAL = ("--supervised",)
@@ -90,7 +100,9 @@ def arguments_of(command: str, parser: argparse.ArgumentParser) -> dict[str, Any
         row = {
             "names": list(action.option_strings) or [name],
             "alone": name.startswith("-") and accepts(line(command, needs, name)),
-            "takes": [] if action.nargs == 0 else [
+            "takes": []
+            if action.nargs == 0
+            else [
                 value for value in values_of(action) if accepts(line(command, needs, name, value))
             ],
         }
@@ -129,7 +141,8 @@ def main() -> None:
     from psdb_server.parameters import PARAMETERS
 
     commands = next(
-        action.choices for action in build_parser()._actions
+        action.choices
+        for action in build_parser()._actions
         if isinstance(action, argparse._SubParsersAction)
     )
     found = {
@@ -137,7 +150,8 @@ def main() -> None:
         "files": list(files()),
         "parameters": {
             name: row.default if type(row.default) is str else json.dumps(row.default)
-            for name, row in PARAMETERS.items() if row.at_startup
+            for name, row in PARAMETERS.items()
+            if row.at_startup
         },
     }
     sys.stdout.write(json.dumps(found))

@@ -23,10 +23,18 @@ Ask = Callable[[str, Document], Awaitable[bytes]]
 RAW = CodecOptions(document_class=RawBSONDocument)
 ANY_DATE = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_MS)
 INTERNAL = ("admin", "config", "local")
-PASSING = frozenset((
-    "$clusterTime", "$configTime", "$gleStats", "$topologyTime", "electionId",
-    "lastCommittedOpTime", "operationTime", "opTime",
-))
+PASSING = frozenset(
+    (
+        "$clusterTime",
+        "$configTime",
+        "$gleStats",
+        "$topologyTime",
+        "electionId",
+        "lastCommittedOpTime",
+        "operationTime",
+        "opTime",
+    )
+)
 """Fields of a reply that tell of the moment, not of the data."""
 CATALOG = ("chunks", "collections", "databases", "shards", "tags")
 """Collections of `config` that say where a sharded cluster's data are."""
@@ -75,7 +83,9 @@ async def collection_of(ask: Ask, db: str, row: Document, *, ordered: bool) -> D
     name = row["name"]
     labels = [label(one) for one in await documents_of(ask, db, {"find": name})]
     found: Document = {
-        "type": row["type"], "options": readable(row["options"]), "info": readable(row["info"]),
+        "type": row["type"],
+        "options": readable(row["options"]),
+        "info": readable(row["info"]),
         "documents": labels if ordered and row["type"] == "collection" else sorted(labels),
     }
     if row["type"] != "view":
@@ -102,12 +112,14 @@ async def contents(ask: Ask, *, sharded: bool = False) -> Document:
                 continue  # made of the other rows
             found[f"{db}.{row['name']}"] = await collection_of(ask, db, row, ordered=not sharded)
     for command in (
-        {"getClusterParameter": "*"}, {"getDefaultRWConcern": 1},
+        {"getClusterParameter": "*"},
+        {"getDefaultRWConcern": 1},
         {"getParameter": 1, "featureCompatibilityVersion": 1},
     ):
         reply = await ask_for(ask, "admin", command)
         kept = {
-            key: value for key, value in reply.items()
+            key: value
+            for key, value in reply.items()
             if key not in PASSING | {"localUpdateWallClockTime"}
         }
         found[f"reply to {next(iter(command))}"] = readable(kept)

@@ -33,9 +33,7 @@ FAR = datetime(2999, 1, 1)
 
 def raw(*elements: tuple[int, str, bytes]) -> bytes:
     """Return BSON of any elements, also those that a driver does not write."""
-    body = b"".join(
-        bytes([kind]) + name.encode() + b"\0" + value for kind, name, value in elements
-    )
+    body = b"".join(bytes([kind]) + name.encode() + b"\0" + value for kind, name, value in elements)
     return struct.pack("<i", len(body) + 5) + body + b"\0"
 
 
@@ -104,11 +102,26 @@ def one_of_each_type() -> list[Any]:
     deep: Document = {}
     for _ in range(90):
         deep = {"d": deep}
-    ids = [MinKey(), None, True, 7, 7.5, Int64(2**40), Decimal128("8.5"), {"a": 1, "b": [2]}, OID,
-           datetime(2026, 1, 1), Timestamp(3, 4), Binary(b"id"), MaxKey()]
+    ids = [
+        MinKey(),
+        None,
+        True,
+        7,
+        7.5,
+        Int64(2**40),
+        Decimal128("8.5"),
+        {"a": 1, "b": [2]},
+        OID,
+        datetime(2026, 1, 1),
+        Timestamp(3, 4),
+        Binary(b"id"),
+        MaxKey(),
+    ]
     return [
-        *({"_id": name, "value": value} for name, value in PLAIN.items()), *exact,
-        {"_id": "nested", "value": deep}, *({"_id": one, "by id": True} for one in ids),
+        *({"_id": name, "value": value} for name, value in PLAIN.items()),
+        *exact,
+        {"_id": "nested", "value": deep},
+        *({"_id": one, "by id": True} for one in ids),
     ]
 
 
@@ -120,7 +133,8 @@ COLLECTIONS: dict[str, Document] = {
     "capped": {"capped": True, "size": 4096, "max": 5},
     "clustered": {"clusteredIndex": {"key": {"_id": 1}, "unique": True, "name": "by id"}},
     "clustered with an end": {
-        "clusteredIndex": {"key": {"_id": 1}, "unique": True}, "expireAfterSeconds": 3600,
+        "clusteredIndex": {"key": {"_id": 1}, "unique": True},
+        "expireAfterSeconds": 3600,
     },
     "collated": {"collation": FOLDED},
     "empty": {},
@@ -128,17 +142,15 @@ COLLECTIONS: dict[str, Document] = {
         "storageEngine": {"wiredTiger": {"configString": "block_compressor=zlib"}},
         "indexOptionDefaults": {"storageEngine": {"wiredTiger": {"configString": ""}}},
     },
-    "series": {
-        "timeseries": {"timeField": "t", "metaField": "m", "granularity": "minutes"},
-    },
+    "series": {"timeseries": {"timeField": "t", "metaField": "m", "granularity": "minutes"}},
     "series by bucket": {
-        "timeseries": {
-            "timeField": "t", "bucketMaxSpanSeconds": 300, "bucketRoundingSeconds": 300,
-        },
+        "timeseries": {"timeField": "t", "bucketMaxSpanSeconds": 300, "bucketRoundingSeconds": 300},
         "expireAfterSeconds": 10**9,
     },
     "validated": {
-        "validator": VALIDATOR, "validationLevel": "moderate", "validationAction": "warn",
+        "validator": VALIDATOR,
+        "validationLevel": "moderate",
+        "validationAction": "warn",
     },
     "view": {"viewOn": "types", "pipeline": [{"$match": {"by id": True}}]},
     "view of a view": {"viewOn": "view", "pipeline": [{"$project": {"by id": 0}}]},
@@ -152,8 +164,13 @@ INDEXES: tuple[Document, ...] = (
     {"key": {"u": 1}, "name": "unique", "unique": True, "sparse": True},
     {"key": {"p": 1}, "name": "partial", "partialFilterExpression": {"n": {"$gte": 5}}},
     {"key": {"ends": 1}, "name": "ttl", "expireAfterSeconds": 3600},
-    {"key": {"text": "text", "more": "text"}, "name": "words", "weights": {"text": 3},
-     "default_language": "german", "language_override": "tongue"},
+    {
+        "key": {"text": "text", "more": "text"},
+        "name": "words",
+        "weights": {"text": 3},
+        "default_language": "german",
+        "language_override": "tongue",
+    },
     {"key": {"place": "2dsphere"}, "name": "sphere"},
     {"key": {"flat": "2d"}, "name": "flat", "min": -10, "max": 10, "bits": 20},
     {"key": {"h": "hashed"}, "name": "hashed"},
@@ -169,10 +186,18 @@ INDEXES: tuple[Document, ...] = (
 def indexed_document(number: int) -> Document:
     """Return a document with a value for each index."""
     return {
-        "_id": number, "n": number, "u": f"u{number}", "p": number % 3, "ends": FAR,
-        "text": f"Straße der Häuser Nummer {number}", "more": "Wörter", "h": str(number),
-        "place": {"type": "Point", "coordinates": [number, -number]}, "flat": [number / 2, 1],
-        "any": {"thing": number, "list": [1, "a"]}, "many": [number, number + 1, None],
+        "_id": number,
+        "n": number,
+        "u": f"u{number}",
+        "p": number % 3,
+        "ends": FAR,
+        "text": f"Straße der Häuser Nummer {number}",
+        "more": "Wörter",
+        "h": str(number),
+        "place": {"type": "Point", "coordinates": [number, -number]},
+        "flat": [number / 2, 1],
+        "any": {"thing": number, "list": [1, "a"]},
+        "many": [number, number + 1, None],
     }
 
 
@@ -185,10 +210,21 @@ def make_catalog(send: Send) -> None:
     send("shop", {"createIndexes": "indexed", "indexes": list(INDEXES)})
     day = datetime(2026, 1, 1)
     for name in ("series", "series by bucket"):
-        send("shop", {"insert": name, "documents": [
-            {"t": day + timedelta(minutes=n), "m": {"sensor": n % 2}, "_id": n % 5, "v": n / 4}
-            for n in range(10)
-        ]})
+        send(
+            "shop",
+            {
+                "insert": name,
+                "documents": [
+                    {
+                        "t": day + timedelta(minutes=n),
+                        "m": {"sensor": n % 2},
+                        "_id": n % 5,
+                        "v": n / 4,
+                    }
+                    for n in range(10)
+                ],
+            },
+        )
     for name in ("capped", "clustered", "collated", "of an engine", "with images", "Ünï con.x"):
         send("shop", {"insert": name, "documents": [{"_id": n, "n": n} for n in range(8)]})
     send("shop", {"insert": "clustered with an end", "documents": [{"_id": FAR}]})
@@ -226,15 +262,27 @@ def change_documents(send: Send) -> None:
         ({"_id": 5}, {"$set": {"any.list.3": "beyond the end"}}),
         ({"_id": 90}, {"$setOnInsert": {"u": "upserted"}, "$set": {"n": 90}}),
     ]
-    send("shop", {"update": "indexed", "updates": [
-        {"q": query, "u": update, "upsert": True} for query, update in updates
-    ]})
-    send("shop", {"update": "types", "updates": [
-        {"q": {}, "u": {"$set": {"touched": Int64(1)}}, "multi": True},
-    ]})
-    send("shop", {"delete": "indexed", "deletes": [
-        {"q": {"_id": 6}, "limit": 1}, {"q": {"n": {"$in": [7, 8]}}, "limit": 0},
-    ]})
+    send(
+        "shop",
+        {
+            "update": "indexed",
+            "updates": [{"q": query, "u": update, "upsert": True} for query, update in updates],
+        },
+    )
+    send(
+        "shop",
+        {
+            "update": "types",
+            "updates": [{"q": {}, "u": {"$set": {"touched": Int64(1)}}, "multi": True}],
+        },
+    )
+    send(
+        "shop",
+        {
+            "delete": "indexed",
+            "deletes": [{"q": {"_id": 6}, "limit": 1}, {"q": {"n": {"$in": [7, 8]}}, "limit": 0}],
+        },
+    )
 
 
 def change_settings(send: Send) -> None:
@@ -244,14 +292,23 @@ def change_settings(send: Send) -> None:
 
 
 SETTINGS: tuple[Document, ...] = (
-    {"setDefaultRWConcern": 1, "defaultReadConcern": {"level": "majority"},
-     "defaultWriteConcern": {"w": 1, "wtimeout": 12345}},
-    {"setClusterParameter": {"changeStreamOptions": {
-        "preAndPostImages": {"expireAfterSeconds": Int64(999)}}}},
+    {
+        "setDefaultRWConcern": 1,
+        "defaultReadConcern": {"level": "majority"},
+        "defaultWriteConcern": {"w": 1, "wtimeout": 12345},
+    },
+    {
+        "setClusterParameter": {
+            "changeStreamOptions": {"preAndPostImages": {"expireAfterSeconds": Int64(999)}}
+        }
+    },
     {"setClusterParameter": {"defaultMaxTimeMS": {"readOperations": Int64(54321)}}},
-    {"setQuerySettings": {"find": "indexed", "filter": {"n": 1}, "$db": "shop"},
-     "settings": {"indexHints": {"ns": {"db": "shop", "coll": "indexed"},
-                                 "allowedIndexes": ["plain"]}}},
+    {
+        "setQuerySettings": {"find": "indexed", "filter": {"n": 1}, "$db": "shop"},
+        "settings": {
+            "indexHints": {"ns": {"db": "shop", "coll": "indexed"}, "allowedIndexes": ["plain"]}
+        },
+    },
     {"setFeatureCompatibilityVersion": "8.0", "confirm": True},
 )
 
@@ -271,18 +328,31 @@ def retryable_writes(collection: str, session: int = 1) -> list[Document]:
     ids = [one["_id"] for one in inserted]
     bodies: list[Document] = [
         {"insert": collection, "documents": inserted},
-        {"insert": collection, "ordered": False,
-         "documents": [{"_id": "retried 0", "k": 0}, {"_id": "retried 9", "k": 9}]},
-        {"update": collection, "updates": [
-            {"q": {"_id": ids[0], "k": 0}, "u": {"$inc": {"n": 1}}},
-            {"q": {"_id": "nobody", "k": 0}, "u": {"$inc": {"n": 1}}},
-            {"q": {"_id": "upserted", "k": 1}, "u": {"$inc": {"n": 1}}, "upsert": True},
-        ]},
+        {
+            "insert": collection,
+            "ordered": False,
+            "documents": [{"_id": "retried 0", "k": 0}, {"_id": "retried 9", "k": 9}],
+        },
+        {
+            "update": collection,
+            "updates": [
+                {"q": {"_id": ids[0], "k": 0}, "u": {"$inc": {"n": 1}}},
+                {"q": {"_id": "nobody", "k": 0}, "u": {"$inc": {"n": 1}}},
+                {"q": {"_id": "upserted", "k": 1}, "u": {"$inc": {"n": 1}}, "upsert": True},
+            ],
+        },
         {"delete": collection, "deletes": [{"q": {"_id": ids[3], "k": 3}, "limit": 1}]},
-        {"findAndModify": collection, "query": {"_id": ids[1], "k": 1}, "new": True,
-         "update": {"$inc": {"n": 5}}},
-        {"findAndModify": collection, "query": {"_id": ids[1], "k": 1},
-         "update": {"$inc": {"n": 5}}},
+        {
+            "findAndModify": collection,
+            "query": {"_id": ids[1], "k": 1},
+            "new": True,
+            "update": {"$inc": {"n": 5}},
+        },
+        {
+            "findAndModify": collection,
+            "query": {"_id": ids[1], "k": 1},
+            "update": {"$inc": {"n": 5}},
+        },
         {"findAndModify": collection, "query": {"_id": ids[2], "k": 2}, "remove": True},
     ]
     return [

@@ -73,8 +73,9 @@ class Release:
         return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
     @contextmanager
-    def running(self, dbpath: Path, *arguments: str, host: str = "127.0.0.1",
-                port: int = 0) -> Iterator[Running]:
+    def running(
+        self, dbpath: Path, *arguments: str, host: str = "127.0.0.1", port: int = 0
+    ) -> Iterator[Running]:
         """Run a server; it is stopped in order at the end unless it was ended before."""
         log_path = dbpath.parent / f"{dbpath.name}.log"
         command = [self.python, "-m", "psdb", *arguments, "--bind_ip", host, "--port", str(port)]
@@ -200,8 +201,10 @@ def laid_out(value: Any, depth: int = 0) -> str:
     if isinstance(value, list):
         rows = [laid_out(one, depth + 1) for one in value]
         return f"[{indent}{f',{indent}'.join(rows)}{indent[:-1]}]"
-    rows = [f"{json.dumps(key, ensure_ascii=False)}: {laid_out(one, depth + 1)}"
-            for key, one in value.items()]
+    rows = [
+        f"{json.dumps(key, ensure_ascii=False)}: {laid_out(one, depth + 1)}"
+        for key, one in value.items()
+    ]
     return f"{{{indent}{f',{indent}'.join(rows)}{indent[:-1]}}}"
 
 
@@ -231,9 +234,13 @@ def killed(release: Release, scratch: Path, target: Path) -> None:
             if not (folder / "shard0/manifest.json").exists() or not _is_filled(server):
                 retried = fill(server)
                 _write_much(server)
-            server.send("shop", {"insert": "behind", "documents": [
-                {"text": filling.filler(200_000)} for _ in range(15)
-            ]})
+            server.send(
+                "shop",
+                {
+                    "insert": "behind",
+                    "documents": [{"text": filling.filler(200_000)} for _ in range(15)],
+                },
+            )
             retried += write_retryably(server, f"retried {attempt}", 10 * attempt)
             filling.change_documents(server.send)
             described = describe(server, retried)
@@ -257,10 +264,16 @@ def _is_filled(server: Running) -> bool:
 def _write_much(server: Running) -> None:
     """Fill segments, and replace documents until their file is compacted."""
     for turn in range(8):
-        server.send("shop", {"update": "large", "updates": [
-            {"q": {"_id": n}, "u": {"text": filling.filler(300_000, turn)}, "upsert": True}
-            for n in range(2)
-        ]})
+        server.send(
+            "shop",
+            {
+                "update": "large",
+                "updates": [
+                    {"q": {"_id": n}, "u": {"text": filling.filler(300_000, turn)}, "upsert": True}
+                    for n in range(2)
+                ],
+            },
+        )
         server.send("admin", {"fsync": 1})
 
 
@@ -287,13 +300,24 @@ def replica_set(release: Release, scratch: Path, target: Path) -> None:
     folder.mkdir()
     with ExitStack() as stack:
         servers = {host: stack.enter_context(member(host)) for host in HOSTS}
-        servers[HOSTS[0]].send("admin", {"replSetInitiate": {
-            "_id": "rs0", "settings": {"getLastErrorModes": {"halls": {"hall": 2}}},
-            "members": [
-                {"_id": n, "host": f"{host}:{PORT}", "priority": 1, "tags": {"hall": str(n)}}
-                for n, host in enumerate(HOSTS)
-            ],
-        }})
+        servers[HOSTS[0]].send(
+            "admin",
+            {
+                "replSetInitiate": {
+                    "_id": "rs0",
+                    "settings": {"getLastErrorModes": {"halls": {"hall": 2}}},
+                    "members": [
+                        {
+                            "_id": n,
+                            "host": f"{host}:{PORT}",
+                            "priority": 1,
+                            "tags": {"hall": str(n)},
+                        }
+                        for n, host in enumerate(HOSTS)
+                    ],
+                }
+            },
+        )
         first = until(lambda: _primary(servers))
         retried = fill(servers[first])
         servers[first].send("admin", {"replSetStepDown": 30})
@@ -305,9 +329,10 @@ def replica_set(release: Release, scratch: Path, target: Path) -> None:
         servers[third].send("shop", {"insert": "terms", "documents": [{"_id": "third"}]})
         servers[second] = stack.enter_context(member(second))
         until(lambda: "lastWrite" in servers[second].send("admin", {"hello": 1}))
-        servers[third].send("shop", {
-            "insert": "terms", "documents": [{"_id": "all"}], "writeConcern": {"w": "halls"},
-        })
+        servers[third].send(
+            "shop",
+            {"insert": "terms", "documents": [{"_id": "all"}], "writeConcern": {"w": "halls"}},
+        )
         described = describe(servers[third], retried)
         for server in servers.values():
             server.kill()
@@ -338,10 +363,16 @@ def sharded(release: Release, scratch: Path, target: Path) -> None:
                 config["configsvr"] = True
             server.send("admin", {"replSetInitiate": config})
             until(server.is_primary)
-        router = stack.enter_context(release.running(
-            scratch / "router", "router", "--configdb", f"config/{CONFIG_HOST}:{PORT}",
-            host=ROUTER_HOST, port=PORT,
-        ))
+        router = stack.enter_context(
+            release.running(
+                scratch / "router",
+                "router",
+                "--configdb",
+                f"config/{CONFIG_HOST}:{PORT}",
+                host=ROUTER_HOST,
+                port=PORT,
+            )
+        )
         for name in ("shard0", "shard1"):
             router.send("admin", {"addShard": f"{name}/{sets[name]}:{PORT}", "name": name})
         retried = _spread(router)
@@ -361,30 +392,42 @@ def _spread(router: Running) -> list[Document]:
     send("admin", {"balancerStop": 1})
     send("admin", {"enableSharding": "shop", "primaryShard": "shard0"})
     for name, key, options in (
-        ("ranged", {"k": 1}, {}), ("hashed", {"_id": "hashed"}, {}),
-        ("compound", {"a": 1, "b": "hashed"}, {}), ("unique", {"u": 1}, {"unique": True}),
+        ("ranged", {"k": 1}, {}),
+        ("hashed", {"_id": "hashed"}, {}),
+        ("compound", {"a": 1, "b": "hashed"}, {}),
+        ("unique", {"u": 1}, {"unique": True}),
     ):
         send("admin", {"shardCollection": f"shop.{name}", "key": key, **options})
     for shard, zone in (("shard0", "low"), ("shard1", "high")):
         send("admin", {"addShardToZone": shard, "zone": zone})
     send("admin", {"split": "shop.ranged", "middle": {"k": 20}})
     for zone, low, high in (("low", 0, 20), ("high", 20, 40)):
-        send("admin", {
-            "updateZoneKeyRange": "shop.ranged", "min": {"k": low}, "max": {"k": high},
-            "zone": zone,
-        })
+        send(
+            "admin",
+            {
+                "updateZoneKeyRange": "shop.ranged",
+                "min": {"k": low},
+                "max": {"k": high},
+                "zone": zone,
+            },
+        )
     for name in ("ranged", "hashed", "compound", "unique", "whole"):
-        send("shop", {"insert": name, "documents": [
-            {"_id": n, "k": n, "a": n % 4, "b": n, "u": n} for n in range(40)
-        ]})
+        send(
+            "shop",
+            {
+                "insert": name,
+                "documents": [{"_id": n, "k": n, "a": n % 4, "b": n, "u": n} for n in range(40)],
+            },
+        )
     send("shop", {"createIndexes": "ranged", "indexes": [{"key": {"b": 1}, "name": "b"}]})
     retried = write_retryably(router, "ranged")
     # A cursor that shows the range keeps it from being deleted once it has moved.
     send("shop", {"find": "ranged", "batchSize": 2})
     send("admin", {"moveChunk": "shop.ranged", "find": {"k": 30}, "to": "shard1"})
-    send("shop", {"update": "ranged", "updates": [
-        {"q": {}, "u": {"$set": {"moved": True}}, "multi": True},
-    ]})
+    send(
+        "shop",
+        {"update": "ranged", "updates": [{"q": {}, "u": {"$set": {"moved": True}}, "multi": True}]},
+    )
     filling.change_settings(send)
     return retried
 
@@ -418,8 +461,12 @@ def command_line(release: Release, scratch: Path, target: Path) -> None:
 
 
 FOLDERS: dict[str, Callable[[Release, Path, Path], None]] = {
-    "command-line": command_line, "killed": killed, "one-process": one_process,
-    "processes": processes, "replica-set": replica_set, "sharded": sharded,
+    "command-line": command_line,
+    "killed": killed,
+    "one-process": one_process,
+    "processes": processes,
+    "replica-set": replica_set,
+    "sharded": sharded,
 }
 
 

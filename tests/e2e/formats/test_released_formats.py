@@ -116,10 +116,17 @@ async def use(ask: Ask) -> None:
     """Write to what is there: by indexes, by validators, to collections of each kind."""
     for name in ("capped", "collated", "types", "with images"):
         await ask_for(ask, "shop", {"insert": name, "documents": [{"_id": "fresh", "n": 1}]})
-    reply = await ask_for(ask, "shop", {"update": "indexed", "updates": [
-        {"q": {"n": 9}, "u": {"$set": {"text": "fresh"}}},
-        {"q": {"_id": "fresh"}, "u": {"$set": {"u": "fresh"}}, "upsert": True},
-    ]})
+    reply = await ask_for(
+        ask,
+        "shop",
+        {
+            "update": "indexed",
+            "updates": [
+                {"q": {"n": 9}, "u": {"$set": {"text": "fresh"}}},
+                {"q": {"_id": "fresh"}, "u": {"$set": {"u": "fresh"}}, "upsert": True},
+            ],
+        },
+    )
     assert reply["n"] == 2
     await ask_for(ask, "shop", {"delete": "indexed", "deletes": [{"q": {"u": "u10"}, "limit": 1}]})
     await ask_for(ask, "fresh", {"create": "c"})
@@ -213,7 +220,9 @@ def member_of(name: str) -> Callable[[World], Member]:
 def router(world: World) -> Router:
     host = f"config/{SHARDED['config']}:{PORT}"
     return Router(
-        world, {"sharding": {"configDB": host}}, connect_over_network(world, host),
+        world,
+        {"sharding": {"configDB": host}},
+        connect_over_network(world, host),
         lambda one: connect_over_network(world, one),
     )
 
@@ -247,7 +256,8 @@ def test_a_replica_set(release: str) -> None:
     async def agree() -> bool:
         hashes = [
             await ask_for(site.ask(host), db, {"dbHash": 1})
-            for db in ("shop", "fresh") for host in SET
+            for db in ("shop", "fresh")
+            for host in SET
         ]
         return len({reply["md5"] for reply in hashes}) == 2
 
@@ -280,8 +290,11 @@ def test_a_sharded_cluster(release: str) -> None:
         shards = [site.ask(SHARDED[name]) for name in ("shard0", "shard1")]
         waiting = await ask_for(shards[0], "config", {"count": "rangeDeletions"})
         counts = [(await ask_for(one, "shop", {"count": "ranged"}))["n"] for one in shards]
-        return waiting["n"] == 0 and min(counts) > 0 and sum(counts) == len(
-            stored.described["contents"]["shop.ranged"]["documents"])
+        return (
+            waiting["n"] == 0
+            and min(counts) > 0
+            and sum(counts) == len(stored.described["contents"]["shop.ranged"]["documents"])
+        )
 
     async def script() -> None:
         await site.start()

@@ -23,10 +23,15 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-@pytest.mark.parametrize(("name", "passed", "flags"), [
-    ("shop", 5, ()), pytest.param("shop", 5, ("-n", "4", "--psdb-share"), marks=pytest.mark.long),
-    ("frameworks", 6, ()),
-], ids=["one by one", "at once", "frameworks"])
+@pytest.mark.parametrize(
+    ("name", "passed", "flags"),
+    [
+        ("shop", 5, ()),
+        pytest.param("shop", 5, ("-n", "4", "--psdb-share"), marks=pytest.mark.long),
+        ("frameworks", 6, ()),
+    ],
+    ids=["one by one", "at once", "frameworks"],
+)
 def test_their_tests_pass(
     projects: Path, name: str, passed: int, flags: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,7 +45,9 @@ def servers_of(folder: Path) -> list[int]:
 @pytest.fixture(params=["alone", "fork"])
 def holder(request: pytest.FixtureRequest) -> Iterator[subprocess.Popen[str]]:
     with subprocess.Popen(
-        [sys.executable, "-c", HOLDS, request.param], stdout=subprocess.PIPE, text=True,
+        [sys.executable, "-c", HOLDS, request.param],
+        stdout=subprocess.PIPE,
+        text=True,
         start_new_session=True,
     ) as process:
         yield process
@@ -123,7 +125,5 @@ before = set(sys.modules)
 import psdb.pytest_plugin
 print(*sorted(set(sys.modules) - before))
 """
-    done = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True
-    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["psdb", "psdb.pytest_plugin", "psdb_base", "psdb_base.version"]

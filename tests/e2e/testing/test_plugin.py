@@ -35,17 +35,24 @@ def run(folder: Path, *flags: str) -> str:
     (folder / "test_it.py").write_text(TESTS)
     (folder / "pytest.ini").write_text("[pytest]\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *flags], cwd=folder,
-        capture_output=True, text=True, check=False, timeout=60,
+        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *flags],
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
     )
     return done.stdout + done.stderr
 
 
-@pytest.mark.parametrize(("setting", "told"), [
-    ("psdb_deployment=x", "psdb_deployment must be one of standalone, replica_set, cluster"),
-    ("psdb_durability=x", "psdb_durability must be disk or none"),
-    ("psdb_members=many", "psdb_members must be a number, not 'many'"),
-])
+@pytest.mark.parametrize(
+    ("setting", "told"),
+    [
+        ("psdb_deployment=x", "psdb_deployment must be one of standalone, replica_set, cluster"),
+        ("psdb_durability=x", "psdb_durability must be disk or none"),
+        ("psdb_members=many", "psdb_members must be a number, not 'many'"),
+    ],
+)
 def test_settings_without_sense_end_the_run(tmp_path: Path, setting: str, told: str) -> None:
     assert f"ERROR: {told}" in run(tmp_path, "-o", setting)
 

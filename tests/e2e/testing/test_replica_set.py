@@ -80,6 +80,7 @@ def test_a_change_stream_goes_on_over_a_kill(replica_set: ReplicaSet) -> None:
 def test_a_minority_cannot_write(replica_set: ReplicaSet) -> None:
     first, *others = replica_set.members
     with replica_set.partition([first], [others[0]], [others[1]]):
+
         def nobody_leads() -> bool:
             return not any(
                 direct(member).admin.command("hello")["isWritablePrimary"]
@@ -175,9 +176,7 @@ def test_async_code_uses_it_alike() -> None:
 
 def test_threads_may_order_at_once(replica_set: ReplicaSet) -> None:
     found: list[str] = []
-    threads = [
-        threading.Thread(target=lambda: found.append(replica_set.primary)) for _ in range(5)
-    ]
+    threads = [threading.Thread(target=lambda: found.append(replica_set.primary)) for _ in range(5)]
     for thread in threads:
         thread.start()
     for thread in threads:

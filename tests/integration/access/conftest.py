@@ -14,7 +14,11 @@ from support.servers import Server
 def logged_in(server: Server, user: str, source: str = "admin") -> MongoClient[dict[str, Any]]:
     """Connect as a user, whose password is always `p`."""
     return MongoClient(
-        server.uri, username=user, password="p", authSource=source, directConnection=True,
+        server.uri,
+        username=user,
+        password="p",
+        authSource=source,
+        directConnection=True,
         serverSelectionTimeoutMS=5000,
     )
 

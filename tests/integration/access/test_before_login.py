@@ -14,14 +14,34 @@ from psdb_base.errors import Code
 from support.servers import RawClient, Server
 
 ALLOWED = (
-    "authenticate", "buildInfo", "connectionStatus", "hello", "isMaster", "listCommands", "ping",
-    "saslContinue", "saslStart",
+    "authenticate",
+    "buildInfo",
+    "connectionStatus",
+    "hello",
+    "isMaster",
+    "listCommands",
+    "ping",
+    "saslContinue",
+    "saslStart",
 )
 """As mongod answers without a login."""
 REFUSED = (
-    "abortTransaction", "aggregate", "createUser", "endSessions", "features", "find", "getLog",
-    "getMore", "insert", "killCursors", "listDatabases", "logout", "refreshSessions",
-    "startSession", "usersInfo", "whatsmyuri",
+    "abortTransaction",
+    "aggregate",
+    "createUser",
+    "endSessions",
+    "features",
+    "find",
+    "getLog",
+    "getMore",
+    "insert",
+    "killCursors",
+    "listDatabases",
+    "logout",
+    "refreshSessions",
+    "startSession",
+    "usersInfo",
+    "whatsmyuri",
 )
 NOT_A_LOGIN: list[Any] = [None, 1, "", "x", [], [1], {}, {"a": {"b": [1]}}, Binary(b"\xff" * 99)]
 FIELDS = {

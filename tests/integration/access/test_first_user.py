@@ -22,7 +22,9 @@ def test_what_an_environment_names(tmp_path: Path) -> None:
     assert first_user.named({NAME: "ada", SECRET: "p"}) == ("ada", "p")
     assert first_user.named({NAME: "ada", f"{SECRET}_FILE": str(file)}) == ("ada", "p w")
     for wrong in (
-        {NAME: "ada"}, {SECRET: "p"}, {NAME: "", SECRET: "p"},
+        {NAME: "ada"},
+        {SECRET: "p"},
+        {NAME: "", SECRET: "p"},
         {NAME: "ada", SECRET: "p", f"{SECRET}_FILE": str(file)},
         {NAME: "ada", f"{SECRET}_FILE": str(tmp_path / "none")},
     ):
@@ -39,7 +41,8 @@ def test_it_is_made_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made: 
     monkeypatch.setenv(NAME, "ada")
     for password in ("first", "second"):  # the second start finds a user
         monkeypatch.setenv(SECRET, password)
-        with made(tmp_path / "data") as running, MongoClient(
-            running.uri, username="ada", password="first"
-        ) as client:
+        with (
+            made(tmp_path / "data") as running,
+            MongoClient(running.uri, username="ada", password="first") as client,
+        ):
             assert client.admin.command("usersInfo", 1)["users"][0]["user"] == "ada"

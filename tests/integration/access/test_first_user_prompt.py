@@ -22,8 +22,12 @@ def test_it_asks_for_the_first_user(tmp_path):
         os.close(theirs)
         try:
             for question, answer in (
-                (b"one): ", b"ada"), (b"Password: ", b"s3cret"), (b"again: ", b"mistyped"),
-                (b"Password: ", b"s3cret"), (b"again: ", b"s3cret"), (b"PSDB is ready", b""),
+                (b"one): ", b"ada"),
+                (b"Password: ", b"s3cret"),
+                (b"again: ", b"mistyped"),
+                (b"Password: ", b"s3cret"),
+                (b"again: ", b"s3cret"),
+                (b"PSDB is ready", b""),
             ):
                 shown = b""
                 while question not in shown:

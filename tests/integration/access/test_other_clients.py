@@ -17,8 +17,22 @@ def test_mongosh(tmp_path):
     with Server.up(tmp_path / "data", "--auth") as server:
         with MongoClient(server.uri) as client:
             client.admin.command("createUser", "ada", pwd="sécret", roles=["root"])
-        shown = subprocess.check_output([
-            MONGOSH, server.uri, "--norc", "--quiet", "--username", "ada", "--password", "sécret",
-            "--apiVersion", "1", "--apiStrict", "--eval", "db.c.insertOne({_id: 7}).insertedId",
-        ], text=True)
+        shown = subprocess.check_output(
+            [
+                MONGOSH,
+                server.uri,
+                "--norc",
+                "--quiet",
+                "--username",
+                "ada",
+                "--password",
+                "sécret",
+                "--apiVersion",
+                "1",
+                "--apiStrict",
+                "--eval",
+                "db.c.insertOne({_id: 7}).insertedId",
+            ],
+            text=True,
+        )
     assert shown.split()[-1] == "7"

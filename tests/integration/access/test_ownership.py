@@ -91,15 +91,23 @@ def test_the_roles_of_whoever_asks(users: tuple[Client, Client, Client]) -> None
     assert ada.x.things.find_one({}, {"_id": 0, "roles": "$$USER_ROLES"}) == {"roles": [role]}
     allowed = {"$expr": {"$in": ["x.readWrite", "$$USER_ROLES._id"]}}
     assert ada.x.things.count_documents(allowed) == 300
-    assert ada.x.things.update_one(
-        {"_id": 1}, [{"$set": {"by": {"$first": "$$USER_ROLES.role"}}}]
-    ).modified_count == 1
+    assert (
+        ada.x.things.update_one(
+            {"_id": 1}, [{"$set": {"by": {"$first": "$$USER_ROLES.role"}}}]
+        ).modified_count
+        == 1
+    )
     # Nobody is given roles by saying so.
     forged = {"$impersonatedRoles": [{"role": "root", "db": "admin"}]}
-    found = ada.x.command({
-        "find": "things", "filter": {}, "limit": 1, "projection": {"r": "$$USER_ROLES.role"},
-        "$audit": forged,
-    })
+    found = ada.x.command(
+        {
+            "find": "things",
+            "filter": {},
+            "limit": 1,
+            "projection": {"r": "$$USER_ROLES.role"},
+            "$audit": forged,
+        }
+    )
     assert found["cursor"]["firstBatch"][0]["r"] == ["readWrite"]
 
 
@@ -107,8 +115,10 @@ def test_a_retried_write_is_done_once(users: tuple[Client, Client, Client]) -> N
     _root, ada, bob = users
     lsid = {"id": Binary(b"0123456789abcdef", 4)}
     write = {
-        "update": "things", "updates": [{"q": {"_id": 7}, "u": {"$inc": {"n": 1}}}],
-        "lsid": lsid, "txnNumber": Int64(1),
+        "update": "things",
+        "updates": [{"q": {"_id": 7}, "u": {"$inc": {"n": 1}}}],
+        "lsid": lsid,
+        "txnNumber": Int64(1),
     }
     for client in (ada, ada, bob):  # bob's session is another one, whatever its id
         with client._conn_for_writes(None, operation="update") as connection:
@@ -117,17 +127,25 @@ def test_a_retried_write_is_done_once(users: tuple[Client, Client, Client]) -> N
     assert ada.x.things.find_one({"_id": 7})["n"] == 2
 
 
-@pytest.mark.parametrize(("db", "command"), [
-    *(
-        ("admin", {"aggregate": 1, "pipeline": [{stage: {}}], "cursor": {}})
-        for stage in ("$listSampledQueries", "$querySettings", "$shardedDataDistribution")
-    ),
-    ("x", {"aggregate": "things", "cursor": {}, "pipeline": [
-        {"$unionWith": {"coll": "things", "pipeline": [{"$indexStats": {}}]}},
-    ]}),
-    ("x", {"explain": {"findandmodify": "things", "remove": True}}),
-    ("config", {"find": "system.shardLogins"}),
-])
+@pytest.mark.parametrize(
+    ("db", "command"),
+    [
+        *(
+            ("admin", {"aggregate": 1, "pipeline": [{stage: {}}], "cursor": {}})
+            for stage in ("$listSampledQueries", "$querySettings", "$shardedDataDistribution")
+        ),
+        (
+            "x",
+            {
+                "aggregate": "things",
+                "cursor": {},
+                "pipeline": [{"$unionWith": {"coll": "things", "pipeline": [{"$indexStats": {}}]}}],
+            },
+        ),
+        ("x", {"explain": {"findandmodify": "things", "remove": True}}),
+        ("config", {"find": "system.shardLogins"}),
+    ],
+)
 def test_a_reader_gets_no_more_by_other_words(guarded: Server, users, db, command) -> None:
     root = users[0]
     if not root.admin.command("usersInfo", "reader")["users"]:

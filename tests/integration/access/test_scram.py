@@ -17,13 +17,19 @@ from psdb_server.auth.restrictions import admits
 
 RFC = {
     scram.SHA_1: (
-        b"n,,n=user,r=fyko+d2lbbFgONRv9qkxdawL", "3rfcNHYJY1ZVvWVs7j",
-        "QSXCR+Q6sek8bf92", 4096, b"v0X8v3Bz2T0CJGbJQyF0X+HI4Ts=",
+        b"n,,n=user,r=fyko+d2lbbFgONRv9qkxdawL",
+        "3rfcNHYJY1ZVvWVs7j",
+        "QSXCR+Q6sek8bf92",
+        4096,
+        b"v0X8v3Bz2T0CJGbJQyF0X+HI4Ts=",
         b"v=rmF9pqV8S7suAoZWja4dJRkFsKQ=",
     ),
     scram.SHA_256: (
-        b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO", "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
-        "W22ZaJ0SNY7soEsUEjb6gQ==", 4096, b"dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+        b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO",
+        "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
+        "W22ZaJ0SNY7soEsUEjb6gQ==",
+        4096,
+        b"dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
         b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=",
     ),
 }
@@ -40,8 +46,11 @@ def stored_for(mechanism: scram.Mechanism, salt: str, iterations: int) -> dict[s
 def test_the_conversation_of_the_rfc(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     first, nonce, salt, iterations, proof, signature = RFC[name]
     mechanism = scram.MECHANISMS[name]
-    monkeypatch.setattr(scram, "_text", lambda data: data.decode() if data == nonce.encode()
-                        else b64encode(data).decode())
+    monkeypatch.setattr(
+        scram,
+        "_text",
+        lambda data: data.decode() if data == nonce.encode() else b64encode(data).decode(),
+    )
     stored = stored_for(mechanism, salt, iterations)
     conversation = scram.Conversation(mechanism, stored, first, nonce.encode())
     whole = first.decode().rpartition("r=")[2] + nonce
@@ -72,8 +81,9 @@ def test_nobody_has_a_salt_that_stays_and_no_proof() -> None:
     # The proof of who takes the empty key for the stored one.
     for key in (b"", nonce.encode()):
         signature = hmac.digest(key, said, "sha256")
-        proof = b64encode(bytes(a ^ b for a, b in zip(
-            hashlib.sha256(b"").digest(), signature, strict=True)))
+        proof = b64encode(
+            bytes(a ^ b for a, b in zip(hashlib.sha256(b"").digest(), signature, strict=True))
+        )
         with pytest.raises(MongoError):
             conversation.finish(f"c=biws,r={nonce},p=".encode() + proof)
 

@@ -28,7 +28,8 @@ def test_a_password_is_nowhere(guarded: Server, root: MongoClient[dict[str, Any]
         assert SECRET not in str(refused.value)
     root.x.command("updateUser", "hidden", pwd=SECRET + "2")
     shown = [
-        root.admin.command("getCmdLineOpts"), root.admin.command("getLog", "global"),
+        root.admin.command("getCmdLineOpts"),
+        root.admin.command("getLog", "global"),
         root.admin.command("usersInfo", 1, showCredentials=True),
         list(root.x["system.profile"].find()),
     ]
@@ -51,12 +52,24 @@ def test_an_operation_shows_no_password(guarded: Server) -> None:
 
 def test_passwords_on_a_command_line() -> None:
     given = [
-        "status", "mongodb://ada:s%40x@h:1/?a=b", "-p", "x", "--password=y",
-        "--tlsClusterPassword", "z", "mongodb://ada@h",
+        "status",
+        "mongodb://ada:s%40x@h:1/?a=b",
+        "-p",
+        "x",
+        "--password=y",
+        "--tlsClusterPassword",
+        "z",
+        "mongodb://ada@h",
     ]
     assert without_passwords(given) == [
-        "status", "mongodb://ada:<password>@h:1/?a=b", "-p", "<password>", "--password=<password>",
-        "--tlsClusterPassword", "<password>", "mongodb://ada@h",
+        "status",
+        "mongodb://ada:<password>@h:1/?a=b",
+        "-p",
+        "<password>",
+        "--password=<password>",
+        "--tlsClusterPassword",
+        "<password>",
+        "mongodb://ada@h",
     ]
 
 

@@ -32,8 +32,13 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 def flags(authority: Authority, mode: str = "requireTLS", *more: str) -> list[str]:
     return [
-        "--tlsMode", mode, "--tlsCertificateKeyFile", str(authority.folder / "server.pem"),
-        "--tlsCAFile", authority.file, *more,
+        "--tlsMode",
+        mode,
+        "--tlsCertificateKeyFile",
+        str(authority.folder / "server.pem"),
+        "--tlsCAFile",
+        authority.file,
+        *more,
     ]
 
 
@@ -60,10 +65,15 @@ def answers(*args: Any, **more: Any) -> bool:
             return False
 
 
-@pytest.mark.parametrize(("mode", "plain", "encrypted"), [
-    ("disabled", True, False), ("allowTLS", True, True), ("preferTLS", True, True),
-    ("requireTLS", False, True),
-])
+@pytest.mark.parametrize(
+    ("mode", "plain", "encrypted"),
+    [
+        ("disabled", True, False),
+        ("allowTLS", True, True),
+        ("preferTLS", True, True),
+        ("requireTLS", False, True),
+    ],
+)
 def test_each_mode(
     tmp_path: Path, authority: Authority, mode: str, plain: bool, encrypted: bool
 ) -> None:
@@ -74,9 +84,7 @@ def test_each_mode(
 
 
 @pytest.fixture(scope="module")
-def secure(
-    tmp_path_factory: pytest.TempPathFactory, authority: Authority
-) -> Iterator[Server]:
+def secure(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> Iterator[Server]:
     """Give a member with users, to whom clients need not show a certificate."""
     dbpath = tmp_path_factory.mktemp("secure") / "data"
     given = flags(authority, "preferTLS", "--tlsAllowConnectionsWithoutCertificates", "--auth")
@@ -98,15 +106,22 @@ def test_a_user_is_known_by_a_certificate(secure: Server, authority: Authority) 
         assert refused.value.code == 13
 
 
-@pytest.mark.parametrize(("shown", "db", "arguments", "code"), [
-    ("ada", "$external", {"user": "CN=eve"}, 18),
-    ("ada", "admin", {}, 17),
-    (None, "$external", {}, 18),
-    ("server", "$external", {}, 18),  # servers know each other by a key here
-    ("ada", "$external", {"mechanism": "PLAIN"}, 18),
-])
+@pytest.mark.parametrize(
+    ("shown", "db", "arguments", "code"),
+    [
+        ("ada", "$external", {"user": "CN=eve"}, 18),
+        ("ada", "admin", {}, 17),
+        (None, "$external", {}, 18),
+        ("server", "$external", {}, 18),  # servers know each other by a key here
+        ("ada", "$external", {"mechanism": "PLAIN"}, 18),
+    ],
+)
 def test_what_logs_nobody_in(
-    secure: Server, authority: Authority, shown: str | None, db: str, arguments: dict[str, Any],
+    secure: Server,
+    authority: Authority,
+    shown: str | None,
+    db: str,
+    arguments: dict[str, Any],
     code: int,
 ) -> None:
     with client(secure, authority, shown) as somebody:
@@ -121,8 +136,9 @@ def test_a_certificate_nobody_vouches_for(
 ) -> None:
     other = Authority.new(tmp_path, "other")
     shown = other.issue("ada", unit="users")
-    with client(secure, authority, tlsCertificateKeyFile=shown) as stranger, pytest.raises(
-        ConnectionFailure
+    with (
+        client(secure, authority, tlsCertificateKeyFile=shown) as stranger,
+        pytest.raises(ConnectionFailure),
     ):
         stranger.admin.command("ping")
     assert answers(secure, authority)
@@ -175,8 +191,12 @@ def test_certificates_are_exchanged(tmp_path: Path) -> None:
 
 def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", *arguments], cwd=ROOT, capture_output=True, text=True,
-        timeout=60, stdin=subprocess.DEVNULL,
+        [sys.executable, "-m", "psdb", *arguments],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        stdin=subprocess.DEVNULL,
     )
 
 
@@ -195,8 +215,12 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
     into = psdb("import", "--uri", uri, "-c", "tools", str(document), *tls, *login)
     assert into.returncode == 0, into.stderr
     assert psdb("import", "--uri", uri, "-c", "tools", str(document), *tls).returncode == 1
-    ada = ["--tlsCertificateKeyFile", str(authority.folder / "ada.pem"),
-           "--authenticationMechanism", "MONGODB-X509"]
+    ada = [
+        "--tlsCertificateKeyFile",
+        str(authority.folder / "ada.pem"),
+        "--authenticationMechanism",
+        "MONGODB-X509",
+    ]
     assert psdb("export", "--uri", uri, "-c", "tools", *tls, *ada).stdout == '{"_id":1}\n'
     saved = psdb("backup", str(tmp_path / "saved"), "--uri", uri, *tls, *login)
     assert saved.returncode == 0, saved.stderr

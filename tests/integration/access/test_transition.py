@@ -34,8 +34,12 @@ def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
         member.stop()
         member.arguments = [*replicas.members[number].arguments[:5], "--keyFile", str(key), *flags]
         member.start()
-        until(lambda: replicas.direct(number).admin.command("hello").get("secondary")
-              or replicas.direct(number).admin.command("hello")["isWritablePrimary"])
+        until(
+            lambda: (
+                replicas.direct(number).admin.command("hello").get("secondary")
+                or replicas.direct(number).admin.command("hello")["isWritablePrimary"]
+            )
+        )
 
     with replicas:
         replicas.initiate()

@@ -34,9 +34,7 @@ def ada(root: Client, guarded: Server) -> Iterator[Client]:
 
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-1", "SCRAM-SHA-256"])
 def test_logging_in(guarded: Server, root: Client, mechanism: str) -> None:
-    with MongoClient(
-        guarded.uri, username="root", password="p", authMechanism=mechanism
-    ) as client:
+    with MongoClient(guarded.uri, username="root", password="p", authMechanism=mechanism) as client:
         info = client.admin.command("connectionStatus")["authInfo"]
     assert info["authenticatedUsers"] == [{"user": "root", "db": "admin"}]
     assert info["authenticatedUserRoles"] == [{"role": "root", "db": "admin"}]
@@ -86,9 +84,9 @@ def test_a_role_of_ones_own(root: Client, ada: Client) -> None:
     root.shop.command("updateUser", "ada", roles=["looker"])
     assert ada.shop.things.find_one() == {"_id": 1}
     assert code_of(ada.shop.others.find_one) == 13
-    shown = ada.shop.command(
-        "listCollections", nameOnly=True, authorizedCollections=True
-    )["cursor"]["firstBatch"]
+    shown = ada.shop.command("listCollections", nameOnly=True, authorizedCollections=True)[
+        "cursor"
+    ]["firstBatch"]
     assert [row["name"] for row in shown] == ["things"]
     assert ada.list_database_names() == ["shop"]
     root.shop.command("dropRole", "looker")
@@ -109,9 +107,7 @@ def test_roles_make_no_circle(root: Client) -> None:
 def test_a_user_of_some_addresses_only(guarded: Server, root: Client) -> None:
     for name, source in (("near", "127.0.0.0/8"), ("far", "10.0.0.0/8")):
         rule = [{"clientSource": [source]}]
-        root.admin.command(
-            "createUser", name, pwd="p", roles=[], authenticationRestrictions=rule
-        )
+        root.admin.command("createUser", name, pwd="p", roles=[], authenticationRestrictions=rule)
     with logged_in(guarded, "near") as client:
         assert client.admin.command("ping")["ok"] == 1
     with logged_in(guarded, "far") as client:

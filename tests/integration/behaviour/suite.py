@@ -63,9 +63,7 @@ TARGETS: dict[str, tuple[Callable[[], AbstractContextManager[Target]], Callable[
 """By the prefix of their cases in the list of known differences: the server, and what it gets."""
 
 
-def run(
-    cases: Path, target: str, only: str = "", *, later: bool = False, each: int = 1
-) -> Results:
+def run(cases: Path, target: str, only: str = "", *, later: bool = False, each: int = 1) -> Results:
     """Run the cases whose ids match against a fresh server, one in `each` of them."""
     runner = load_runner(cases)
     start, chosen = TARGETS[target]

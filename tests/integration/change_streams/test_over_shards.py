@@ -180,10 +180,14 @@ def test_shard_keys_are_told(client: MongoClient[dict[str, Any]]) -> None:
         events = [stream.next() for _ in range(4)]
     told = {event["operationType"]: event["operationDescription"] for event in events}
     assert told["shardCollection"] == {
-        "shardKey": {"a": 1}, "unique": False, "presplitHashedZones": False, "capped": False,
+        "shardKey": {"a": 1},
+        "unique": False,
+        "presplitHashedZones": False,
+        "capped": False,
     }
     assert told["refineCollectionShardKey"] == {
-        "shardKey": {"a": 1, "b": 1}, "oldShardKey": {"a": 1},
+        "shardKey": {"a": 1, "b": 1},
+        "oldShardKey": {"a": 1},
     }
     assert all(event["ns"] == {"db": "keys", "coll": "things"} for event in events)
 
@@ -242,7 +246,8 @@ def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> Non
         with things.watch(resume_after=last) as resumed:
             assert resumed.next()["documentKey"] == {"_id": 3}
         starts: list[dict[str, Any]] = [
-            {"resume_after": before}, {"start_at_operation_time": event["clusterTime"]},
+            {"resume_after": before},
+            {"start_at_operation_time": event["clusterTime"]},
         ]
         for start in starts:
             with pytest.raises(OperationFailure) as caught, things.watch(**start):
@@ -271,7 +276,8 @@ def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
 def test_a_new_stream_begins_behind_what_other_routers_wrote():
     with (
         ShardedCluster(routers=2) as cluster,
-        MongoClient(cluster.routers[0]) as one, MongoClient(cluster.routers[1]) as other,
+        MongoClient(cluster.routers[0]) as one,
+        MongoClient(cluster.routers[1]) as other,
     ):
         for number in range(5):
             other.late.c.insert_one({"before": number})

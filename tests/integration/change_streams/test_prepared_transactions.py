@@ -29,7 +29,8 @@ class Part:
         self._raw = raw
         self._db = db
         self._named = {
-            "lsid": {"id": Binary(uuid.uuid4().bytes, 4)}, "txnNumber": Int64(1),
+            "lsid": {"id": Binary(uuid.uuid4().bytes, 4)},
+            "txnNumber": Int64(1),
             "autocommit": False,
         }
         self._begins: dict[str, Any] = {"startTransaction": True}

@@ -22,11 +22,20 @@ UUID, LATER = bytes(15) + b"\1", bytes(15) + b"\2"
 def test_texts_order_as_what_they_stand_for() -> None:
     event = event_token(5, 0, UUID, b"a")
     texts = [
-        high_water_mark(5), event, fragment_token(event, 0), fragment_token(event, 1),
-        fragment_token(event, 200), invalidate_token(event), event_token(5, 1, UUID, b"a"),
-        event_token(5, 1, LATER, b"a"), event_token(5, 63, UUID, b"a"),
-        event_token(5, 127, UUID, b"a"), event_token(5, 128, UUID, b"a"),
-        event_token(5, 1 << 32, UUID, b"a"), high_water_mark(6), event_token(6, 0, None, b""),
+        high_water_mark(5),
+        event,
+        fragment_token(event, 0),
+        fragment_token(event, 1),
+        fragment_token(event, 200),
+        invalidate_token(event),
+        event_token(5, 1, UUID, b"a"),
+        event_token(5, 1, LATER, b"a"),
+        event_token(5, 63, UUID, b"a"),
+        event_token(5, 127, UUID, b"a"),
+        event_token(5, 128, UUID, b"a"),
+        event_token(5, 1 << 32, UUID, b"a"),
+        high_water_mark(6),
+        event_token(6, 0, None, b""),
         high_water_mark(1 << 32),
     ]
     for earlier, later in pairwise(texts):
@@ -40,7 +49,11 @@ def test_parts_come_back() -> None:
     assert parse({"_data": invalidate_token(event)}).is_invalidate
     for fragment in (0, 1, 500):
         assert parse({"_data": fragment_token(event, fragment)}) == (
-            event, 7 << 32 | 3, True, False, fragment
+            event,
+            7 << 32 | 3,
+            True,
+            False,
+            fragment,
         )
     assert parse({"_data": high_water_mark(9)}).time == 9
 
@@ -48,8 +61,12 @@ def test_parts_come_back() -> None:
 @pytest.mark.parametrize(
     ("token", "code"),
     [
-        ({}, 40647), ({"_data": 1}, 40647), ({"_data": ""}, 40649), ({"_data": "zz"}, 9),
-        ({"_data": "8263"}, 260), ({"_data": "00" * 40}, 260),
+        ({}, 40647),
+        ({"_data": 1}, 40647),
+        ({"_data": ""}, 40649),
+        ({"_data": "zz"}, 9),
+        ({"_data": "8263"}, 260),
+        ({"_data": "00" * 40}, 260),
         ({"_data": event_token(5, 0, UUID, b"a")[:-4]}, 260),
         ({"_data": event_token(5, 0, UUID, b"a") + "FFFFFF04"}, 260),
     ],

@@ -43,16 +43,29 @@ def test_events_of_a_collection(db: Db) -> None:
         events = take(stream, 20)
         assert not stream.alive
     assert [in_short(event) for event in events] == [
-        ("insert", "things", {"_id": 1}), ("insert", "things", {"_id": 2}),
-        ("insert", "things", {"_id": 3}), ("update", "things", {"_id": 1}),
-        ("replace", "things", {"_id": 1}), ("insert", "things", {"_id": 9}),
-        ("delete", "things", {"_id": 1}), ("drop", "things", None), ("invalidate", None, None),
+        ("insert", "things", {"_id": 1}),
+        ("insert", "things", {"_id": 2}),
+        ("insert", "things", {"_id": 3}),
+        ("update", "things", {"_id": 1}),
+        ("replace", "things", {"_id": 1}),
+        ("insert", "things", {"_id": 9}),
+        ("delete", "things", {"_id": 1}),
+        ("drop", "things", None),
+        ("invalidate", None, None),
     ]
     assert list(events[0]) == [
-        "_id", "operationType", "clusterTime", "wallTime", "fullDocument", "ns", "documentKey",
+        "_id",
+        "operationType",
+        "clusterTime",
+        "wallTime",
+        "fullDocument",
+        "ns",
+        "documentKey",
     ]
     assert events[3]["updateDescription"] == {
-        "updatedFields": {"a": 2}, "removedFields": [], "truncatedArrays": [],
+        "updatedFields": {"a": 2},
+        "removedFields": [],
+        "truncatedArrays": [],
     }
     assert events[4]["fullDocument"] == {"_id": 1, "b": 1}
     times = [event["clusterTime"] for event in events]
@@ -79,11 +92,15 @@ def test_database_and_cluster(client: MongoClient[dict[str, Any]], db: Db) -> No
         db.a.insert_one({"_id": 1})
         client.drop_database(db.name)
         assert [in_short(event) for event in take(of_db, 9)] == [
-            ("insert", "a", {"_id": 1}), ("drop", "a", None), ("dropDatabase", None, None),
+            ("insert", "a", {"_id": 1}),
+            ("drop", "a", None),
+            ("dropDatabase", None, None),
             ("invalidate", None, None),
         ]
         assert [event["operationType"] for event in take(of_all, 3)] == [
-            "insert", "drop", "dropDatabase",
+            "insert",
+            "drop",
+            "dropDatabase",
         ]
         db.b.insert_one({"_id": 2})
         assert in_short(take(of_all, 1)[0]) == ("insert", "b", {"_id": 2})
@@ -153,7 +170,10 @@ def test_looked_up_documents(db: Db) -> None:
         db.things.delete_one({"_id": 2})
         events = take(stream, 4)
     assert [event.get("fullDocument") for event in events] == [
-        {"_id": 1, "a": 1, "b": 1}, {"_id": 1, "a": 1, "b": 1}, None, None,
+        {"_id": 1, "a": 1, "b": 1},
+        {"_id": 1, "a": 1, "b": 1},
+        None,
+        None,
     ]
     assert "fullDocument" in events[2]
     assert "fullDocument" not in events[3]
@@ -213,9 +233,9 @@ def test_what_is_refused(
     client: MongoClient[dict[str, Any]], stage: dict[str, Any], behind: list[Any], code: int
 ) -> None:
     with pytest.raises(OperationFailure) as caught:
-        client.refusals.command({
-            "aggregate": "c", "pipeline": [{"$changeStream": stage}, *behind], "cursor": {},
-        })
+        client.refusals.command(
+            {"aggregate": "c", "pipeline": [{"$changeStream": stage}, *behind], "cursor": {}}
+        )
     assert caught.value.code == code
 
 
@@ -226,10 +246,14 @@ def test_where_there_are_none(client: MongoClient[dict[str, Any]], db: Db) -> No
             pass
         assert caught.value.code == code
     with pytest.raises(OperationFailure) as caught:
-        db.command({
-            "aggregate": "a", "pipeline": [{"$changeStream": {}}], "cursor": {},
-            "readConcern": {"level": "local"},
-        })
+        db.command(
+            {
+                "aggregate": "a",
+                "pipeline": [{"$changeStream": {}}],
+                "cursor": {},
+                "readConcern": {"level": "local"},
+            }
+        )
     assert caught.value.code == 72
 
 
@@ -261,9 +285,11 @@ def test_documents_before_and_after(db: Db) -> None:
             for event in take(stream, 5)
         ]
     assert images == [
-        (None, {"_id": 1, "a": 1}), ({"_id": 1, "a": 1}, {"_id": 1, "a": 2}),
+        (None, {"_id": 1, "a": 1}),
+        ({"_id": 1, "a": 1}, {"_id": 1, "a": 2}),
         ({"_id": 1, "a": 2}, {"_id": 1, "a": 2, "b": 3}),
-        ({"_id": 1, "a": 2, "b": 3}, {"_id": 1, "c": 1}), ({"_id": 1, "c": 1}, None),
+        ({"_id": 1, "a": 2, "b": 3}, {"_id": 1, "c": 1}),
+        ({"_id": 1, "c": 1}, None),
     ]
 
 
@@ -306,10 +332,17 @@ def test_changes_of_the_catalog(db: Db) -> None:
         db.drop_collection("view")
         events = take(stream, 7)
     assert [event["operationType"] for event in events] == [
-        "create", "createIndexes", "modify", "modify", "dropIndexes", "create", "drop",
+        "create",
+        "createIndexes",
+        "modify",
+        "modify",
+        "dropIndexes",
+        "create",
+        "drop",
     ]
     assert [event.get("nsType") for event in events if event["operationType"] == "create"] == [
-        "collection", "view",
+        "collection",
+        "view",
     ]
     hidden, validated = events[2:4]
     assert hidden["operationDescription"] == {"index": {"name": "a_1", "hidden": True}}
@@ -355,10 +388,13 @@ def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:
         db.things.update_one({"_id": 1}, {"$set": {"b": 1}})
         first, second = take(stream, 2)
     assert [part["splitEvent"] for part in (first, second)] == [
-        {"fragment": 1, "of": 2}, {"fragment": 2, "of": 2},
+        {"fragment": 1, "of": 2},
+        {"fragment": 2, "of": 2},
     ]
     assert {"fullDocument", "fullDocumentBeforeChange"} < {*first, *second}
     with db.things.watch(
-        split, resume_after=first["_id"], **wanted  # type: ignore[arg-type]
+        split,
+        resume_after=first["_id"],
+        **wanted,  # type: ignore[arg-type]
     ) as stream:
         assert take(stream, 1) == [second]

@@ -24,10 +24,12 @@ ME = {"user": "a", "db": "b"}
 def client() -> Iterator[Client]:
     with in_process.member() as target:
         own = target.client(0)
-        own.ask([
-            ("d", {"insert": "c", "documents": [{"_id": 1}, {"_id": 2}, {"_id": 3}]}),
-            ("d", {"create": "v", "viewOn": "c"}),
-        ])
+        own.ask(
+            [
+                ("d", {"insert": "c", "documents": [{"_id": 1}, {"_id": 2}, {"_id": 3}]}),
+                ("d", {"create": "v", "viewOn": "c"}),
+            ]
+        )
         yield own
 
 
@@ -175,8 +177,12 @@ def test_sessions_are_listed_by_user(client: Client) -> None:
 
 @pytest.mark.parametrize(
     ("limits", "objects", "reached"),
-    [({}, 3, False), ({"maxObjects": 1}, 2, True), ({"maxSize": 1}, 1, True),
-     ({"maxObjects": 3, "maxSize": 1000}, 3, False)],
+    [
+        ({}, 3, False),
+        ({"maxObjects": 1}, 2, True),
+        ({"maxSize": 1}, 1, True),
+        ({"maxObjects": 3, "maxSize": 1000}, 3, False),
+    ],
 )
 def test_data_size_stops_at_a_limit(
     client: Client, limits: Doc, objects: int, reached: bool

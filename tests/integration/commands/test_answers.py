@@ -20,14 +20,16 @@ from bson.codec_options import DatetimeConversion
 from integration.behaviour import in_process
 
 OPTIONS: Final = json_util.JSONOptions(
-    json_mode=json_util.JSONMode.RELAXED, tz_aware=False,
+    json_mode=json_util.JSONMode.RELAXED,
+    tz_aware=False,
     datetime_conversion=DatetimeConversion.DATETIME_MS,
 )
 NUMBERS: Final = ("n", "nModified", "note", "numIndexesAfter", "values")
 TEXT: Final = Path(__file__).with_name("answers.txt").read_text("utf-8")
 SECTIONS: Final = dict(part.strip().split("\n", 1) for part in f"\n{TEXT}".split("\n== ")[1:])
 TARGETS: Final[dict[str, Callable[[], AbstractContextManager[in_process.Target]]]] = {
-    "member": in_process.member, "router": in_process.router,
+    "member": in_process.member,
+    "router": in_process.router,
 }
 
 

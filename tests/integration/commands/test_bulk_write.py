@@ -17,9 +17,7 @@ from support.servers import RawClient, Server
 
 def ops(db: Any, operations: list[dict[str, Any]], **options: Any) -> dict[str, Any]:
     spaces = [{"ns": f"{db.name}.a"}, {"ns": f"{db.name}.b"}]
-    return db.client.admin.command(
-        {"bulkWrite": 1, "ops": operations, "nsInfo": spaces, **options}
-    )
+    return db.client.admin.command({"bulkWrite": 1, "ops": operations, "nsInfo": spaces, **options})
 
 
 def insert(space: int, value: int) -> dict[str, Any]:
@@ -27,9 +25,14 @@ def insert(space: int, value: int) -> dict[str, Any]:
 
 
 MIXED = [
-    insert(0, 1), insert(0, 2), insert(1, 1), insert(0, 1), insert(0, 3),
+    insert(0, 1),
+    insert(0, 2),
+    insert(1, 1),
+    insert(0, 1),
+    insert(0, 3),
     {"update": 0, "filter": {"_id": 2}, "updateMods": {"$set": {"x": 1}}},
-    {"delete": 1, "filter": {}}, insert(1, 7),
+    {"delete": 1, "filter": {}},
+    insert(1, 7),
 ]
 
 
@@ -37,7 +40,10 @@ def test_ordered_ends_at_the_first_error(db: Any) -> None:
     reply = ops(db, MIXED)
     rows = reply["cursor"]["firstBatch"]
     assert [(row["idx"], row["ok"], row["n"]) for row in rows] == [
-        (0, 1, 1), (1, 1, 1), (2, 1, 1), (3, 0, 0),
+        (0, 1, 1),
+        (1, 1, 1),
+        (2, 1, 1),
+        (3, 0, 0),
     ]
     assert rows[3]["code"] == 11000
     assert (reply["nInserted"], reply["nErrors"], reply["nModified"]) == (3, 1, 0)
@@ -48,7 +54,14 @@ def test_unordered_goes_on(db: Any) -> None:
     reply = ops(db, MIXED, ordered=False)
     rows = reply["cursor"]["firstBatch"]
     assert [(row["idx"], row["ok"]) for row in rows] == [
-        (0, 1), (1, 1), (2, 1), (3, 0), (4, 1), (5, 1), (6, 1), (7, 1),
+        (0, 1),
+        (1, 1),
+        (2, 1),
+        (3, 0),
+        (4, 1),
+        (5, 1),
+        (6, 1),
+        (7, 1),
     ]
     counts = ("nInserted", "nErrors", "nMatched", "nModified", "nDeleted")
     assert tuple(reply[name] for name in counts) == (5, 1, 1, 1, 1)
@@ -83,8 +96,12 @@ def test_results_that_exceed_a_reply_come_by_cursor(server: Server, db: Any) -> 
     with MongoClient(server.uri, event_listeners=[listener]) as client:
         result = client.bulk_write(
             [
-                UpdateOne({"_id": f"{large}{n}"}, {"$set": {"n": n}}, upsert=True,
-                          namespace=f"{db.name}.a")
+                UpdateOne(
+                    {"_id": f"{large}{n}"},
+                    {"$set": {"n": n}},
+                    upsert=True,
+                    namespace=f"{db.name}.a",
+                )
                 for n in range(3)
             ],
             verbose_results=True,
@@ -116,11 +133,21 @@ def nested(depth):
     return 1 if not depth else {"a": nested(depth - 1)}
 
 
-@pytest.mark.parametrize("odd", [
-    {"_id": 300, "v": float("nan")}, {"_id": 300, "v": {"$a": 1}}, {"v": 1, "_id": 300},
-    {"_id": 300, "v": {"$ref": "c", "$id": 1}}, {"_id": [300]}, {"_id": 299.0}, {"_id": {"$a": 1}},
-    {"_id": 300, "v": nested(190)}, {"_id": 300, "v": Regex("a", "xi")},
-], ids=lambda odd: repr(odd)[:40])
+@pytest.mark.parametrize(
+    "odd",
+    [
+        {"_id": 300, "v": float("nan")},
+        {"_id": 300, "v": {"$a": 1}},
+        {"v": 1, "_id": 300},
+        {"_id": 300, "v": {"$ref": "c", "$id": 1}},
+        {"_id": [300]},
+        {"_id": 299.0},
+        {"_id": {"$a": 1}},
+        {"_id": 300, "v": nested(190)},
+        {"_id": 300, "v": Regex("a", "xi")},
+    ],
+    ids=lambda odd: repr(odd)[:40],
+)
 def test_inserts_in_a_sequence_are_stored_as_those_of_insert(server, db, odd):
     rows = [odd if n == 300 else {"_id": n, "v": [n]} for n in range(1100)]
     client = RawClient(("127.0.0.1", server.port))
@@ -131,9 +158,15 @@ def test_inserts_in_a_sequence_are_stored_as_those_of_insert(server, db, odd):
 
     plain = send({"insert": "b", "ordered": False, "$db": db.name}, "documents", rows)
     bulk = send(
-        {"bulkWrite": 1, "nsInfo": [{"ns": f"{db.name}.a"}], "ordered": False, "errorsOnly": True,
-         "$db": "admin"},
-        "ops", [{"insert": 0, "document": row} for row in rows],
+        {
+            "bulkWrite": 1,
+            "nsInfo": [{"ns": f"{db.name}.a"}],
+            "ordered": False,
+            "errorsOnly": True,
+            "$db": "admin",
+        },
+        "ops",
+        [{"insert": 0, "document": row} for row in rows],
     )
     client.close()
     assert bulk["nInserted"] == plain["n"] >= 1099

@@ -27,8 +27,12 @@ _VOLATILE = ("$$NOW", "$$CLUSTER_TIME", "$$USER_ROLES", "$rand", "$sample", "$cu
 
 def sample(kind: str) -> Iterator[Any]:
     folder = "aggregation" if kind == "pipeline" else "query"
-    chosen = (row for module in modules(folder) for _test, given in rows(module)
-              if (row := row_of(kind, module.__name__, given)) is not None and sendable(row))
+    chosen = (
+        row
+        for module in modules(folder)
+        for _test, given in rows(module)
+        if (row := row_of(kind, module.__name__, given)) is not None and sendable(row)
+    )
     return islice(chosen, 0, None, EVERY[kind])
 
 
@@ -56,9 +60,15 @@ def fails(expected: Any) -> bool:
 
 def sendable(row: Any) -> bool:
     """Tell whether a driver can send it, and whether it gives the same at any time."""
-    parts = list(row[1:3]) if type(row) is tuple else [
-        getattr(row, name) for name in ("docs", "doc", "pipeline", "update") if hasattr(row, name)
-    ]
+    parts = (
+        list(row[1:3])
+        if type(row) is tuple
+        else [
+            getattr(row, name)
+            for name in ("docs", "doc", "pipeline", "update")
+            if hasattr(row, name)
+        ]
+    )
     if any(word in repr(parts) for word in _VOLATILE) or getattr(row, "options", None):
         return False
     try:
@@ -103,9 +113,7 @@ def test_filters(db: Db, things: Any) -> None:
             continue
         found = outcome(lambda spec=spec: [d["_id"] for d in raw(things.find(spec).sort("_id", 1))])
         ran += 1
-        assert found == (("error", expected.code) if fails(expected) else expected), (
-            page, spec,
-        )
+        assert found == (("error", expected.code) if fails(expected) else expected), (page, spec)
     assert ran >= 40
 
 

@@ -31,7 +31,9 @@ def index(rng: random.Random) -> dict[str, Any]:
 def rename(db: Any, rng: random.Random) -> Any:
     source, target = rng.choice(NAMES), rng.choice(NAMES)
     return db.client.admin.command(
-        "renameCollection", f"{db.name}.{source}", to=f"{db.name}.{target}",
+        "renameCollection",
+        f"{db.name}.{source}",
+        to=f"{db.name}.{target}",
         dropTarget=rng.random() < 0.5,
     )
 

@@ -62,15 +62,20 @@ def test_secondary_indexes_writes_and_duplicates(db: Any, clustered: Any) -> Non
 
 def test_options_are_checked(db: Any) -> None:
     for spec, code in (
-        ({"key": {"a": 1}, "unique": True}, 197), ({"key": {"_id": 1}, "unique": False}, 5979700),
-        ({"key": {"_id": 1}}, 40414), ({"key": {"_id": 1}, "unique": True, "x": 1}, 40415),
+        ({"key": {"a": 1}, "unique": True}, 197),
+        ({"key": {"_id": 1}, "unique": False}, 5979700),
+        ({"key": {"_id": 1}}, 40414),
+        ({"key": {"_id": 1}, "unique": True, "x": 1}, 40415),
     ):
         with pytest.raises(OperationFailure) as caught:
             db.command("create", "bad", clusteredIndex=spec)
         assert caught.value.code == code
     with pytest.raises(OperationFailure) as caught:
         db.command(
-            "create", "bad", clusteredIndex={"key": {"_id": 1}, "unique": True}, capped=True,
+            "create",
+            "bad",
+            clusteredIndex={"key": {"_id": 1}, "unique": True},
+            capped=True,
             size=100,
         )
     assert caught.value.code == 6049200

@@ -20,35 +20,44 @@ def code_of(db: Any, command: dict[str, Any]) -> int | None:
 def test_options_that_are_kept_and_shown(db: Any) -> None:
     engine = {"wiredTiger": {"configString": "block_compressor=zlib"}}
     db.command(
-        "create", "c", storageEngine=engine, indexOptionDefaults={"storageEngine": engine},
-        changeStreamPreAndPostImages={"enabled": True}, validationLevel="moderate",
+        "create",
+        "c",
+        storageEngine=engine,
+        indexOptionDefaults={"storageEngine": engine},
+        changeStreamPreAndPostImages={"enabled": True},
+        validationLevel="moderate",
     )
     assert db.c.options() == {
-        "storageEngine": engine, "indexOptionDefaults": {"storageEngine": engine},
-        "changeStreamPreAndPostImages": {"enabled": True}, "validationLevel": "moderate",
+        "storageEngine": engine,
+        "indexOptionDefaults": {"storageEngine": engine},
+        "changeStreamPreAndPostImages": {"enabled": True},
+        "validationLevel": "moderate",
     }
     db.command("collMod", "c", changeStreamPreAndPostImages={"enabled": False})
     assert "changeStreamPreAndPostImages" not in db.c.options()
 
 
-@pytest.mark.parametrize(("options", "code"), [
-    ({"storageEngine": {"rocks": {}}}, 72),
-    ({"storageEngine": {"wiredTiger": 1}}, 2),
-    ({"indexOptionDefaults": {"x": 1}}, 40415),
-    ({"changeStreamPreAndPostImages": {}}, 40414),
-    ({"encryptedFields": {"fields": []}}, 238),
-    ({"pipeline": []}, 72),
-    ({"viewOn": "a", "capped": True}, 72),
-    ({"viewOn": "a", "idIndex": {"key": {"_id": 1}, "name": "_id_"}}, 72),
-    ({"viewOn": ""}, 2),
-    ({"viewOn": "$a"}, 73),
-    ({"viewOn": "a", "changeStreamPreAndPostImages": {"enabled": True}}, 72),
-    ({"validationAction": "sometimes"}, 2),
-    ({"validator": {"a": {"$near": [1, 1]}}}, 5626500),
-    ({"validator": {"$or": [{"$text": {"$search": "x"}}, {"a": 1}]}}, 2),
-    ({"validator": {"$where": "true"}}, 2),
-    ({"nonsense": 1}, 40415),
-])
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ({"storageEngine": {"rocks": {}}}, 72),
+        ({"storageEngine": {"wiredTiger": 1}}, 2),
+        ({"indexOptionDefaults": {"x": 1}}, 40415),
+        ({"changeStreamPreAndPostImages": {}}, 40414),
+        ({"encryptedFields": {"fields": []}}, 238),
+        ({"pipeline": []}, 72),
+        ({"viewOn": "a", "capped": True}, 72),
+        ({"viewOn": "a", "idIndex": {"key": {"_id": 1}, "name": "_id_"}}, 72),
+        ({"viewOn": ""}, 2),
+        ({"viewOn": "$a"}, 73),
+        ({"viewOn": "a", "changeStreamPreAndPostImages": {"enabled": True}}, 72),
+        ({"validationAction": "sometimes"}, 2),
+        ({"validator": {"a": {"$near": [1, 1]}}}, 5626500),
+        ({"validator": {"$or": [{"$text": {"$search": "x"}}, {"a": 1}]}}, 2),
+        ({"validator": {"$where": "true"}}, 2),
+        ({"nonsense": 1}, 40415),
+    ],
+)
 def test_options_that_are_refused(db: Any, options: dict[str, Any], code: int) -> None:
     assert code_of(db, {"create": "bad", **options}) == code
 
@@ -80,7 +89,8 @@ def test_views_over_views_their_cycles_and_collation(db: Any) -> None:
     assert caught.value.code == 167
     for command in (
         {"createIndexes": "v1", "indexes": [{"key": {"a": 1}, "name": "a"}]},
-        {"validate": "v1"}, {"collStats": "v1"},
+        {"validate": "v1"},
+        {"collStats": "v1"},
         {"convertToCapped": "v1", "size": 10},
     ):
         assert code_of(db, command) == 166

@@ -41,14 +41,16 @@ B = {"key": {"b": 1}, "name": "b_1"}
 RACES: dict[str, tuple[list[Step], set[int]]] = {
     "the same collection": ([CREATE], set()),
     "the same time-series collection": (
-        [command("create", timeseries={"timeField": "t", "metaField": "m"})], set(),
+        [command("create", timeseries={"timeField": "t", "metaField": "m"})],
+        set(),
     ),
     "the same view": ([command("create", viewOn="z", pipeline=[])], set()),
     "different collections": ([CREATE, CAPPED], {48}),
     "a collection, and writes that make it": ([CREATE, INSERT, UPSERT], set()),
     "a collection, dropped": ([CREATE, DROP, INSERT], set()),
     "a time-series collection, dropped": (
-        [command("create", timeseries={"timeField": "t", "metaField": "m"}), DROP], set(),
+        [command("create", timeseries={"timeField": "t", "metaField": "m"}), DROP],
+        set(),
     ),
     "the same index": ([indexes(A), indexes(A, B), INSERT], set()),
     "an index of a collection that is dropped": ([indexes(A), DROP], set()),
@@ -107,7 +109,9 @@ def test_an_index_that_was_promised_outlives_those_who_fail(
 def test_changes_of_options_do_not_undo_each_other(member_db: Any) -> None:
     member_db.create_collection("c")
     settings = {
-        "validator": {"a": 1}, "validationLevel": "moderate", "validationAction": "warn",
+        "validator": {"a": 1},
+        "validationLevel": "moderate",
+        "validationAction": "warn",
         "changeStreamPreAndPostImages": {"enabled": True},
     }
     steps = [command("collMod", **{name: value}) for name, value in settings.items()]

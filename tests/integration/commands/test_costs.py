@@ -126,7 +126,9 @@ ROWS: Final[dict[str, tuple[Doc, int]]] = {
     "buckets of a series": (bucket(HUGE, "E192"), 0),
     "densify numbers": (densify("a", step=Int64(1), bounds=[Int64(0), LONG]), 5897900),
     "densify dates": (
-        densify("d", step=1, unit="millisecond", bounds=[DAY, DatetimeMS(2**50)]), 5897900),
+        densify("d", step=1, unit="millisecond", bounds=[DAY, DatetimeMS(2**50)]),
+        5897900,
+    ),
     "window of documents": (window(documents=[-INT, INT]), 0),
     "window of decimals": (window(range=[Decimal128("-1E+6000"), HUGE]), 0),
 }

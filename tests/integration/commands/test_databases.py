@@ -48,9 +48,16 @@ def test_no_command_makes_a_database_that_cannot_be(
     for name in NO_NAMES:
         commands = [(db, command) for command in writes_into(name)]
         commands.append((db.client.admin, {"renameCollection": f"{db.name}.c", "to": f"{name}.y"}))
-        commands.append((db.client.admin, {
-            "bulkWrite": 1, "ops": [{"insert": 0, "document": {}}], "nsInfo": [{"ns": f"{name}.y"}],
-        }))
+        commands.append(
+            (
+                db.client.admin,
+                {
+                    "bulkWrite": 1,
+                    "ops": [{"insert": 0, "document": {}}],
+                    "nsInfo": [{"ns": f"{name}.y"}],
+                },
+            )
+        )
         for where, command in commands:
             if "." in name and "pipeline" not in command and "mapReduce" not in command:
                 continue  # the first dot ends the database's name

@@ -27,14 +27,18 @@ WHOLES = {
     "replace": update(WHOLE),
     "upsert": update(WHOLE, upsert=True),
     "upsert without the key": {
-        "update": "c", "updates": [{"q": {"other": 1}, "u": WHOLE, "upsert": True}],
+        "update": "c",
+        "updates": [{"q": {"other": 1}, "u": WHOLE, "upsert": True}],
     },
     "upsert what is supplied": update(
         [{"$set": {"x": 1}}], upsert=True, c={"new": {"_id": 2, **WHOLE}}, upsertSupplied=True
     ),
     "findAndModify": {"findAndModify": "c", "query": {"_id": 1}, "update": WHOLE},
     "findAndModify without the key": {
-        "findAndModify": "c", "query": {"other": 1}, "update": WHOLE, "upsert": True,
+        "findAndModify": "c",
+        "query": {"other": 1},
+        "update": WHOLE,
+        "upsert": True,
     },
     "bulkWrite insert": bulk({"insert": 0, "document": WHOLE}),
     "bulkWrite update": bulk({"update": 0, "filter": {"_id": 1}, "updateMods": WHOLE}),

@@ -22,8 +22,15 @@ IDS = [0, 1, Int64(1), 1.0, True, "a", "longer", None, [1], {"$gt": 0}, {"a": 1}
 VALUES = [1, "x", [1], {"$a": 1}, None, float("inf"), Decimal128("1.0"), Timestamp(1, 0), "$5"]
 UPDATES = [
     *({verb: {"v": value}} for verb in ("$set", "$inc", "$max", "$push") for value in VALUES[:5]),
-    *[{"$inc": {"n": 1}}] * 9, {"$set": {"_id": 9}}, {"$set": {"v.$": 1}}, {"$set": {"u": 1}},
-    {"$unset": {"u": 1}}, {"v": 1}, {}, [{"$set": {"v": 2}}], 5,
+    *[{"$inc": {"n": 1}}] * 9,
+    {"$set": {"_id": 9}},
+    {"$set": {"v.$": 1}},
+    {"$set": {"u": 1}},
+    {"$unset": {"u": 1}},
+    {"v": 1},
+    {},
+    [{"$set": {"v": 2}}],
+    5,
 ]
 
 
@@ -31,9 +38,13 @@ UPDATES = [
 def client(request, tmp_path_factory):
     flags = ("--setParameter", "enableTestCommands=1")
     with (
-        ReplicaSet(1) if request.param == "replica set"
-        else Server.up(tmp_path_factory.mktemp("express") / "data", *flags)
-    ) as server, MongoClient(server.uri) as made:
+        (
+            ReplicaSet(1)
+            if request.param == "replica set"
+            else Server.up(tmp_path_factory.mktemp("express") / "data", *flags)
+        ) as server,
+        MongoClient(server.uri) as made,
+    ):
         yield made
 
 
@@ -44,13 +55,24 @@ def express_count(client):
 def drawn(rng):
     query, update = {"_id": rng.choice(IDS)}, rng.choice(UPDATES)
     more = rng.choice([{}] * 6 + [{"upsert": True}, {"upsert": 0}, {"unknown": 1}])
-    return rng.choice([
-        {"find": "c", "filter": query},
-        {"insert": "c", "documents": [{**query, "v": rng.choice(VALUES)}] * rng.choice([1, 1, 2])},
-        {"update": "c", "updates": [{"q": query, "u": update, **more}]},
-        {"findAndModify": "c", "query": query, "new": rng.random() < 0.5, "update": update, **more},
-        {"delete": "c", "deletes": [{"q": {"_id": rng.randrange(9)}, "limit": 1}]},
-    ])
+    return rng.choice(
+        [
+            {"find": "c", "filter": query},
+            {
+                "insert": "c",
+                "documents": [{**query, "v": rng.choice(VALUES)}] * rng.choice([1, 1, 2]),
+            },
+            {"update": "c", "updates": [{"q": query, "u": update, **more}]},
+            {
+                "findAndModify": "c",
+                "query": query,
+                "new": rng.random() < 0.5,
+                "update": update,
+                **more,
+            },
+            {"delete": "c", "deletes": [{"q": {"_id": rng.randrange(9)}, "limit": 1}]},
+        ]
+    )
 
 
 def history(client, extra, count=900):
@@ -216,12 +238,18 @@ def test_a_batch_with_one_odd_document(client, value, indexed):
     assert client.batches.command("validate", "c")["valid"]
 
 
-@pytest.mark.parametrize(("key", "options"), [
-    ({"a": 1}, {"unique": True}), ({"a": -1}, {}), ({"a": 1}, {"sparse": True, "unique": True}),
-    ({"a": "hashed"}, {}), ({"a": 1, "b": 1}, {}),
-    ({"a": 1}, {"unique": True, "collation": {"locale": "en", "strength": 1}}),
-    ({"a": 1}, {"unique": True, "partialFilterExpression": {"b": 1}}),
-])
+@pytest.mark.parametrize(
+    ("key", "options"),
+    [
+        ({"a": 1}, {"unique": True}),
+        ({"a": -1}, {}),
+        ({"a": 1}, {"sparse": True, "unique": True}),
+        ({"a": "hashed"}, {}),
+        ({"a": 1, "b": 1}, {}),
+        ({"a": 1}, {"unique": True, "collation": {"locale": "en", "strength": 1}}),
+        ({"a": 1}, {"unique": True, "partialFilterExpression": {"b": 1}}),
+    ],
+)
 def test_batches_are_indexed_as_single_documents_are(client, key, options):
     db, rng = client.by_batch, random.Random(2)
     client.drop_database(db)
@@ -286,10 +314,13 @@ def test_scans_by_blocks_show_every_write(client):
     things.drop()
 
 
-@pytest.mark.parametrize(("body", "sequences"), [
-    ({"find": "c", "filter": {"_id": 1}, "limit": 1}, []),
-    ({"insert": "c"}, [("documents", [bson.encode({"a": "text"})])]),
-])
+@pytest.mark.parametrize(
+    ("body", "sequences"),
+    [
+        ({"find": "c", "filter": {"_id": 1}, "limit": 1}, []),
+        ({"insert": "c"}, [("documents", [bson.encode({"a": "text"})])]),
+    ],
+)
 def test_any_byte_of_a_known_request_may_be_wrong(client, body, sequences):
     """The server's log is watched for bugs, as after every test."""
     client.damaged.c.replace_one({"_id": 1}, {}, upsert=True)

@@ -21,8 +21,9 @@ LSID = {"id": Binary(b"0123456789abcdef", 4)}
 
 
 @pytest.fixture(scope="module", params=["router", "member"])
-def client(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-           ) -> Iterator[Client]:
+def client(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Client]:
     path = tmp_path_factory.mktemp(request.param) / "data"
     command = "up" if request.param == "router" else "shardsvr"
     flags = ["--setParameter", "enableTestCommands=1"]
@@ -66,19 +67,22 @@ def test_a_command_outside_the_stable_api(client: Client) -> None:
     assert info.value.code == 323
 
 
-@pytest.mark.parametrize(("name", "mode", "data", "code"), [
-    ("nonsense", "off", None, 266),
-    ("failCommand", None, None, 20),
-    ("failCommand", "nonsense", None, 2),
-    ("failCommand", 1, None, 14),
-    ("failCommand", {}, None, 2),
-    ("failCommand", {"times": -1}, None, 2),
-    ("failCommand", {"skip": 2**31}, None, 2),
-    ("failCommand", {"times": "1"}, None, 14),
-    ("failCommand", {"activationProbability": 2}, None, 2),
-    ("failCommand", {"activationProbability": "x"}, None, 14),
-    ("failCommand", "alwaysOn", 1, 14),
-])
+@pytest.mark.parametrize(
+    ("name", "mode", "data", "code"),
+    [
+        ("nonsense", "off", None, 266),
+        ("failCommand", None, None, 20),
+        ("failCommand", "nonsense", None, 2),
+        ("failCommand", 1, None, 14),
+        ("failCommand", {}, None, 2),
+        ("failCommand", {"times": -1}, None, 2),
+        ("failCommand", {"skip": 2**31}, None, 2),
+        ("failCommand", {"times": "1"}, None, 14),
+        ("failCommand", {"activationProbability": 2}, None, 2),
+        ("failCommand", {"activationProbability": "x"}, None, 14),
+        ("failCommand", "alwaysOn", 1, 14),
+    ],
+)
 def test_bad_configurations(client: Client, name: str, mode: Any, data: Any, code: int) -> None:
     with pytest.raises(OperationFailure) as info:
         client.admin.command({"configureFailPoint": name, "mode": mode, "data": data})
@@ -89,8 +93,9 @@ def test_bad_configurations(client: Client, name: str, mode: Any, data: Any, cod
 def test_error_code_and_names(client: Client) -> None:
     before = fail(client, failCommands=["ping", "isMaster"], errorCode=2)
     for _ in range(2):
-        with pytest.raises(OperationFailure, match="Failing command via 'failCommand' failpoint"
-                           ) as info:
+        with pytest.raises(
+            OperationFailure, match="Failing command via 'failCommand' failpoint"
+        ) as info:
             client.admin.command("ping")
         assert info.value.code == 2
         assert info.value.details is not None
@@ -160,26 +165,39 @@ def test_commands_of_other_nodes_fail_only_when_asked(client: Client) -> None:
     assert raw.command({"ping": 1, "$db": "admin"})["ok"] == 0
 
 
-@pytest.mark.parametrize(("data", "labels"), [
-    ({"errorCode": 91}, ["RetryableWriteError"]),
-    ({"errorCode": 2}, None),
-    ({"errorCode": 91, "errorLabels": []}, None),
-    ({"errorCode": 2, "errorLabels": ["A", "B"]}, ["A", "B"]),
-])
+@pytest.mark.parametrize(
+    ("data", "labels"),
+    [
+        ({"errorCode": 91}, ["RetryableWriteError"]),
+        ({"errorCode": 2}, None),
+        ({"errorCode": 91, "errorLabels": []}, None),
+        ({"errorCode": 2, "errorLabels": ["A", "B"]}, ["A", "B"]),
+    ],
+)
 def test_labels(client: Client, data: dict[str, Any], labels: list[str] | None) -> None:
     fail(client, failCommands=["insert"], **data)
-    reply = raw_of(client).command({
-        "insert": "c", "documents": [{"_id": 1}], "lsid": LSID, "txnNumber": Int64(1),
-        "$db": "test",
-    })
+    reply = raw_of(client).command(
+        {
+            "insert": "c",
+            "documents": [{"_id": 1}],
+            "lsid": LSID,
+            "txnNumber": Int64(1),
+            "$db": "test",
+        }
+    )
     assert reply["code"] == data["errorCode"]
     assert reply.get("errorLabels") == labels
 
 
 def test_write_concern_errors_come_with_the_write_done(client: Client) -> None:
     failure = {"code": 64, "errmsg": "waiting for replication timed out"}
-    fail(client, {"times": 1}, failCommands=["insert"], writeConcernError=failure,
-         errorLabels=["RetryableWriteError"])
+    fail(
+        client,
+        {"times": 1},
+        failCommands=["insert"],
+        writeConcernError=failure,
+        errorLabels=["RetryableWriteError"],
+    )
     raw = raw_of(client)
     insert = {"insert": "c", "documents": [{"_id": 1}], "$db": "test"}
     reply = raw.command(insert)
@@ -190,12 +208,15 @@ def test_write_concern_errors_come_with_the_write_done(client: Client) -> None:
     assert "writeConcernError" not in raw.command(insert)
 
 
-@pytest.mark.parametrize(("body", "again"), [
-    ({"insert": "c", "txnNumber": 1}, True),
-    ({"insert": "c"}, False),
-    ({"insert": "c", "txnNumber": 1, "autocommit": False}, False),
-    ({"commitTransaction": 1, "txnNumber": 1, "autocommit": False}, True),
-])
+@pytest.mark.parametrize(
+    ("body", "again"),
+    [
+        ({"insert": "c", "txnNumber": 1}, True),
+        ({"insert": "c"}, False),
+        ({"insert": "c", "txnNumber": 1, "autocommit": False}, False),
+        ({"commitTransaction": 1, "txnNumber": 1, "autocommit": False}, True),
+    ],
+)
 def test_what_drivers_send_again_after_a_write_concern_error(
     body: dict[str, Any], again: bool
 ) -> None:
@@ -247,9 +268,9 @@ def test_a_client_is_known_by_the_hello_that_fails(client: Client) -> None:
         assert raw_of(client).command({**hello, "$db": "admin"}).get("code") == code
 
 
-@pytest.mark.parametrize(("code", "told"), [
-    (10107, True), (189, True), (91, False), (11600, False),
-])
+@pytest.mark.parametrize(
+    ("code", "told"), [(10107, True), (189, True), (91, False), (11600, False)]
+)
 def test_an_ordered_change_of_state_tells_the_topology_and_a_shutdown_does_not(
     client: Client, code: int, told: bool
 ) -> None:
@@ -262,7 +283,9 @@ def test_an_ordered_change_of_state_tells_the_topology_and_a_shutdown_does_not(
 def test_failing_get_more_loses_the_cursor(client: Client) -> None:
     client.test.c.insert_many([{} for _ in range(5)])
     client.admin.command(
-        "configureFailPoint", "failGetMoreAfterCursorCheckout", mode={"times": 1},
+        "configureFailPoint",
+        "failGetMoreAfterCursorCheckout",
+        mode={"times": 1},
         data={"errorCode": 43},
     )
     raw = raw_of(client)
@@ -275,14 +298,17 @@ def test_failing_get_more_loses_the_cursor(client: Client) -> None:
 def test_waiting_for_a_fail_point(client: Client) -> None:
     count = fail(client, {"times": 1}, failCommands=["ping"], errorCode=2)
     wanted: dict[str, Any] = {
-        "waitForFailPoint": "failCommand", "timesEntered": count + 1, "$db": "admin",
+        "waitForFailPoint": "failCommand",
+        "timesEntered": count + 1,
+        "$db": "admin",
     }
     raw = raw_of(client)
     assert raw.command({**wanted, "maxTimeMS": 1})["code"] == 50
     assert raw.command(wanted)["code"] == 40414
     replies: list[Any] = []
-    waiter = threading.Thread(target=lambda: replies.append(raw.command(
-        {**wanted, "maxTimeMS": 20_000})))
+    waiter = threading.Thread(
+        target=lambda: replies.append(raw.command({**wanted, "maxTimeMS": 20_000}))
+    )
     waiter.start()
     raw_of(client).command({"ping": 1, "$db": "admin"})
     waiter.join()
@@ -291,8 +317,13 @@ def test_waiting_for_a_fail_point(client: Client) -> None:
 
 @pytest.mark.parametrize("client", ["member"], indirect=True)
 def test_a_retryable_write_that_loses_its_answer(client: Client) -> None:
-    insert = {"insert": "c", "documents": [{"_id": 1}], "lsid": LSID, "txnNumber": Int64(7),
-              "$db": "test"}
+    insert = {
+        "insert": "c",
+        "documents": [{"_id": 1}],
+        "lsid": LSID,
+        "txnNumber": Int64(7),
+        "$db": "test",
+    }
     point = {"configureFailPoint": "onPrimaryTransactionalWrite", "mode": {"times": 1}}
     client.admin.command(point)
     with pytest.raises((AssertionError, ConnectionError)):
@@ -301,8 +332,9 @@ def test_a_retryable_write_that_loses_its_answer(client: Client) -> None:
     assert raw_of(client).command(insert)["n"] == 1
 
     insert |= {"documents": [{"_id": 2}], "txnNumber": Int64(8)}
-    client.admin.command({**point, "data": {"failBeforeCommitExceptionCode": 1,
-                                            "closeConnection": False}})
+    client.admin.command(
+        {**point, "data": {"failBeforeCommitExceptionCode": 1, "closeConnection": False}}
+    )
     assert raw_of(client).command(insert)["code"] == 1
     assert client.test.c.count_documents({"_id": 2}) == 0
     assert raw_of(client).command(insert)["n"] == 1

@@ -49,22 +49,24 @@ RETURN_KEYS = {
     "by _id": ({"filter": {"_id": 1}}, [{"_id": 1}]),
     "by no index": ({"filter": {"d": 1}}, [{}, {}, {}]),
     "projections leave keys alone": (
-        {"filter": {"a": 1}, "projection": {"_id": 1}}, [{"a": 1, "b.c": 4}],
+        {"filter": {"a": 1}, "projection": {"_id": 1}},
+        [{"a": 1, "b.c": 4}],
     ),
     "sorted": ({"sort": {"a": -1}, "hint": "a_1_b.c_1", "limit": 1}, [{"a": 3, "b.c": None}]),
-    "record ids are left out": (
-        {"filter": {"a": 1}, "showRecordId": True}, [{"a": 1, "b.c": 4}],
-    ),
+    "record ids are left out": ({"filter": {"a": 1}, "showRecordId": True}, [{"a": 1, "b.c": 4}]),
 }
 
 
 @pytest.mark.parametrize("case", RETURN_KEYS)
 def test_return_key(db: Any, case: str) -> None:
     db.c.create_index([("a", 1), ("b.c", 1)])
-    db.c.insert_many([
-        {"_id": 1, "a": 1, "b": {"c": 4}, "d": 1}, {"_id": 2, "a": 2, "b": {"c": 5}, "d": 1},
-        {"_id": 3, "a": 3, "d": 1},
-    ])
+    db.c.insert_many(
+        [
+            {"_id": 1, "a": 1, "b": {"c": 4}, "d": 1},
+            {"_id": 2, "a": 2, "b": {"c": 5}, "d": 1},
+            {"_id": 3, "a": 3, "d": 1},
+        ]
+    )
     options, expected = RETURN_KEYS[case]
     reply = db.command("find", "c", returnKey=True, **options)
     assert reply["cursor"]["firstBatch"] == expected

@@ -54,9 +54,7 @@ def test_generic_arguments_are_refused_as_by_a_member(
 
 
 def sessions(client: MongoClient[Doc]) -> list[bytes]:
-    return [
-        bytes(row["_id"]["id"]) for row in client.admin.aggregate([{"$listLocalSessions": {}}])
-    ]
+    return [bytes(row["_id"]["id"]) for row in client.admin.aggregate([{"$listLocalSessions": {}}])]
 
 
 def test_sessions_of_forwarded_commands_are_known_and_end(
@@ -87,7 +85,11 @@ def test_forwarded_commands_are_counted(client: MongoClient[Doc], db: Any) -> No
     assert len(list(db.c.find({}, batch_size=3))) == 4
     after = client.admin.command("serverStatus")["opcounters"]
     assert {name: after[name] - before[name] for name in after if name != "command"} == {
-        "insert": 5, "update": 1, "delete": 1, "query": 1, "getmore": 1,
+        "insert": 5,
+        "update": 1,
+        "delete": 1,
+        "query": 1,
+        "getmore": 1,
     }
 
 

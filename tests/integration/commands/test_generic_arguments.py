@@ -44,7 +44,8 @@ STRICT = {
         323,
     ),
     "operations": (
-        {"aggregate": 1, "pipeline": [{"$currentOp": {}}], "cursor": {}, "$db": "admin"}, 323,
+        {"aggregate": 1, "pipeline": [{"$currentOp": {}}], "cursor": {}, "$db": "admin"},
+        323,
     ),
 }
 
@@ -77,7 +78,8 @@ SESSIONS = {
     "an id": ({"id": _UUID}, None),
     "an id and its user": ({"id": _UUID, "uid": b"u" * 32}, None),
     "an id within a session": (
-        {"id": _UUID, "txnNumber": bson.Int64(1), "txnUUID": bson.Binary(b"t" * 16, 4)}, None,
+        {"id": _UUID, "txnNumber": bson.Int64(1), "txnUUID": bson.Binary(b"t" * 16, 4)},
+        None,
     ),
     "no id": ({"uid": b"u" * 32}, 40414),
     "a user that is no digest": ({"id": _UUID, "uid": b"u"}, 12),
@@ -107,7 +109,10 @@ def test_the_same_id_of_another_user_is_another_session(server: Server, db: Any)
 
 
 BETWEEN_SERVERS = {
-    "databaseVersion": {"e": 1}, "fromRouter": True, "$attempt": 2, "$upserted": 1,
+    "databaseVersion": {"e": 1},
+    "fromRouter": True,
+    "$attempt": 2,
+    "$upserted": 1,
     "runtimeConstants": {"localNow": datetime.datetime(2000, 1, 1), "clusterTime": Timestamp(1, 1)},
 }
 
@@ -119,14 +124,17 @@ def test_what_servers_tell_each_other_is_unknown_from_a_client(
     command = {"count": "c", name: BETWEEN_SERVERS[name], "$db": db.name}
     reply = RawClient(("127.0.0.1", server.port)).command(command)
     assert (reply.get("code"), reply.get("errmsg")) == (
-        40415, f"BSON field 'count.{name}' is an unknown field.",
+        40415,
+        f"BSON field 'count.{name}' is an unknown field.",
     )
 
 
 @pytest.mark.parametrize(
     "command",
     [
-        {"find": "c", "tailable": False}, {"find": "c", "min": {}}, {"create": "x", "size": 4096},
+        {"find": "c", "tailable": False},
+        {"find": "c", "min": {}},
+        {"create": "x", "size": 4096},
         {"aggregate": "c", "pipeline": [], "cursor": {}, "explain": False},
         {"update": "c", "updates": [{"q": {}, "u": {"$set": {"a": 1}}, "sort": {"a": 1}}]},
         {"collMod": "c", "index": {"name": "a", "unique": True}},

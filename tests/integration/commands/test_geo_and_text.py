@@ -68,11 +68,15 @@ def test_geo_near_stage(places: Any) -> None:
     assert len(kilometres) == 3
     limited = list(places.aggregate([{"$geoNear": scaled}, {"$limit": 1}, {"$project": {"d": 1}}]))
     assert [d["_id"] for d in limited] == [1]
-    meta = list(places.aggregate([
-        {"$geoNear": scaled}, {"$project": {"m": {"$meta": "geoNearDistance"}, "d": 1}}]))
+    meta = list(
+        places.aggregate(
+            [{"$geoNear": scaled}, {"$project": {"m": {"$meta": "geoNearDistance"}, "d": 1}}]
+        )
+    )
     assert [d["m"] for d in meta] == kilometres
     plan = places.database.command(
-        "explain", {"aggregate": "places", "pipeline": [{"$geoNear": scaled}], "cursor": {}})
+        "explain", {"aggregate": "places", "pipeline": [{"$geoNear": scaled}], "cursor": {}}
+    )
     assert "GEO_NEAR_2DSPHERE" in str(plan)
 
 
@@ -160,8 +164,9 @@ ARTICLES = ["coffee", "Coffee Shopping", "Baking a cake", "baking", "Café Con L
 @pytest.fixture
 def articles(db: Db) -> Any:
     db.articles.create_index([("subject", TEXT)])
-    db.articles.insert_many([
-        {"_id": at, "subject": text, "views": at * 10} for at, text in enumerate(ARTICLES, 1)])
+    db.articles.insert_many(
+        [{"_id": at, "subject": text, "views": at * 10} for at, text in enumerate(ARTICLES, 1)]
+    )
     return db.articles
 
 
@@ -198,16 +203,24 @@ def test_text_scores(articles: Any) -> None:
     score = {"score": {"$meta": "textScore"}}
     found = list(articles.find({"$text": {"$search": "coffee"}}, score).sort(list(score.items())))
     assert [(d["_id"], d["score"]) for d in found] == [(1, 1.0), (2, 0.75), (7, 0.75)]
-    two = list(articles.find({"$text": {"$search": "cake bake"}}, score).sort(
-        [("score", {"$meta": "textScore"})]).limit(1))
+    two = list(
+        articles.find({"$text": {"$search": "cake bake"}}, score)
+        .sort([("score", {"$meta": "textScore"})])
+        .limit(1)
+    )
     assert [(d["_id"], d["score"]) for d in two] == [(3, 1.5)]
     scripted = {"$text": {"$search": "coffee"}, "$where": "this._id < 7"}
     found = list(articles.find(scripted, score).sort(list(score.items())))
     assert [(d["_id"], d["score"]) for d in found] == [(1, 1.0), (2, 0.75)]
-    grouped = list(articles.aggregate([
-        {"$match": {"$text": {"$search": "cake coffee"}}},
-        {"$sort": {"score": {"$meta": "textScore"}, "_id": 1}},
-        {"$project": {"score": {"$meta": "textScore"}}}]))
+    grouped = list(
+        articles.aggregate(
+            [
+                {"$match": {"$text": {"$search": "cake coffee"}}},
+                {"$sort": {"score": {"$meta": "textScore"}, "_id": 1}},
+                {"$project": {"score": {"$meta": "textScore"}}},
+            ]
+        )
+    )
     assert [d["_id"] for d in grouped] == [1, 2, 3, 7]
     high = [{"$match": {"$text": {"$search": "cake bake"}}}, {"$addFields": score},
             {"$match": {"score": {"$gt": 1.0}}}]  # fmt: skip
@@ -216,8 +229,10 @@ def test_text_scores(articles: Any) -> None:
 
 
 def test_text_writes_and_or(articles: Any) -> None:
-    assert articles.update_many({"$text": {"$search": "coffee"}}, {"$set": {"c": 1}}
-                                ).modified_count == 3
+    assert (
+        articles.update_many({"$text": {"$search": "coffee"}}, {"$set": {"c": 1}}).modified_count
+        == 3
+    )
     either = {"$or": [{"$text": {"$search": "cake"}}, {"_id": 6}]}
     assert sorted(d["_id"] for d in articles.find(either)) == [3, 6]
     neither = {"$or": [{"$text": {"$search": "cake"}}, {"views": 60}]}
@@ -233,18 +248,33 @@ def test_text_writes_and_or(articles: Any) -> None:
 
 
 def test_text_weights_and_languages(db: Db) -> None:
-    db.blog.create_index([("content", TEXT), ("keywords", TEXT), ("about", TEXT)], weights={
-        "content": 10, "keywords": 5}, name="TextIndex", default_language="english")
+    db.blog.create_index(
+        [("content", TEXT), ("keywords", TEXT), ("about", TEXT)],
+        weights={"content": 10, "keywords": 5},
+        name="TextIndex",
+        default_language="english",
+    )
     info = db.blog.index_information()["TextIndex"]
     assert dict(info["weights"]) == {"about": 1, "content": 10, "keywords": 5}
     assert info["key"] == [("_fts", "text"), ("_ftsx", 1)]
     assert info["textIndexVersion"] == 3
-    db.blog.insert_many([
-        {"_id": 1, "content": "This morning I had a cup of coffee.", "about": "beverage",
-         "keywords": ["coffee"]},
-        {"_id": 2, "content": "Who likes chocolate ice cream for dessert?", "about": "food",
-         "keywords": ["poll"]},
-        {"_id": 3, "content": "El café de la mañana", "language": "spanish"}])
+    db.blog.insert_many(
+        [
+            {
+                "_id": 1,
+                "content": "This morning I had a cup of coffee.",
+                "about": "beverage",
+                "keywords": ["coffee"],
+            },
+            {
+                "_id": 2,
+                "content": "Who likes chocolate ice cream for dessert?",
+                "about": "food",
+                "keywords": ["poll"],
+            },
+            {"_id": 3, "content": "El café de la mañana", "language": "spanish"},
+        ]
+    )
     score = {"score": {"$meta": "textScore"}}
     found = list(db.blog.find({"$text": {"$search": "coffee"}}, score))
     # content: 10 * (0.5 / 3 + 0.5), keywords: 5.
@@ -258,9 +288,19 @@ def test_text_weights_and_languages(db: Db) -> None:
 
 def test_every_option_that_a_driver_has_at_once(db: Db) -> None:
     options = {
-        "expireAfterSeconds": 10, "sparse": False, "unique": False, "v": 1, "textIndexVersion": 1,
-        "default_language": "english", "language_override": "english", "weights": {}, "bits": 2,
-        "2dsphereIndexVersion": 1, "min": 1, "max": 10, "partialFilterExpression": {},
+        "expireAfterSeconds": 10,
+        "sparse": False,
+        "unique": False,
+        "v": 1,
+        "textIndexVersion": 1,
+        "default_language": "english",
+        "language_override": "english",
+        "weights": {},
+        "bits": 2,
+        "2dsphereIndexVersion": 1,
+        "min": 1,
+        "max": 10,
+        "partialFilterExpression": {},
         "storageEngine": {"wiredTiger": {"configString": "block_compressor=zlib"}},
     }
     db.all.create_index([("foo", TEXT)], **options)
@@ -271,11 +311,14 @@ def test_every_option_that_a_driver_has_at_once(db: Db) -> None:
 
 def test_compound_and_wildcard_text(db: Db) -> None:
     db.stock.create_index([("dept", 1), ("description", TEXT), ("price", -1)])
-    db.stock.insert_many([
-        {"_id": 1, "dept": "tech", "description": "lime green computer", "price": 5},
-        {"_id": 2, "dept": "tech", "description": "wireless red mouse", "price": 6},
-        {"_id": 3, "dept": "kitchen", "description": "green placemat", "price": 7},
-        {"_id": 4, "dept": "tech"}])
+    db.stock.insert_many(
+        [
+            {"_id": 1, "dept": "tech", "description": "lime green computer", "price": 5},
+            {"_id": 2, "dept": "tech", "description": "wireless red mouse", "price": 6},
+            {"_id": 3, "dept": "kitchen", "description": "green placemat", "price": 7},
+            {"_id": 4, "dept": "tech"},
+        ]
+    )
     green = {"$text": {"$search": "green"}}
     assert [d["_id"] for d in db.stock.find({"dept": "kitchen", **green})] == [3]
     explained = db.stock.find({"dept": "kitchen", **green}).explain()
@@ -283,8 +326,13 @@ def test_compound_and_wildcard_text(db: Db) -> None:
     assert code_of(lambda: list(db.stock.find(green))) == 291
     assert code_of(lambda: list(db.stock.find({"dept": {"$gt": "a"}, **green}))) == 291
     db.all.create_index([("$**", TEXT)])
-    db.all.insert_many([{"_id": 1, "a": {"b": [{"c": "deep sea"}]}}, {"_id": 2, "x": "shallow sea"},
-                        {"_id": 3, "n": 5}])
+    db.all.insert_many(
+        [
+            {"_id": 1, "a": {"b": [{"c": "deep sea"}]}},
+            {"_id": 2, "x": "shallow sea"},
+            {"_id": 3, "n": 5},
+        ]
+    )
     assert sorted(d["_id"] for d in db.all.find({"$text": {"$search": "sea"}})) == [1, 2]
     assert sorted(d["_id"] for d in db.all.find({"$text": {"$search": "deep"}})) == [1]
 

@@ -22,9 +22,14 @@ def code_of(call: Any) -> int:
 
 
 def test_an_index_becomes_unique_in_two_steps(db: Db) -> None:
-    db.apples.insert_many([
-        {"_id": 1, "type": "Delicious"}, {"_id": 2, "type": "Macintosh"},
-        {"_id": 3, "type": "Delicious"}, {"_id": 4, "type": "Fuji"}])
+    db.apples.insert_many(
+        [
+            {"_id": 1, "type": "Delicious"},
+            {"_id": 2, "type": "Macintosh"},
+            {"_id": 3, "type": "Delicious"},
+            {"_id": 4, "type": "Fuji"},
+        ]
+    )
     db.apples.create_index("type")
     pattern = {"keyPattern": {"type": 1}}
     unprepared = {"collMod": "apples", "index": {**pattern, "unique": True}}
@@ -33,7 +38,8 @@ def test_an_index_becomes_unique_in_two_steps(db: Db) -> None:
     assert (reply["prepareUnique_old"], reply["prepareUnique_new"]) == (False, True)
     assert code_of(lambda: db.apples.insert_one({"type": "Delicious"})) == 11000
     assert code_of(lambda: db.apples.update_one({"_id": 4}, {"$set": {"type": "Macintosh"}})) == (
-        11000)
+        11000
+    )
     for dry in ({"dryRun": True}, {}):
         with pytest.raises(OperationFailure) as caught:
             db.command({**unprepared, **dry})

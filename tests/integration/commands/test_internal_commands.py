@@ -17,10 +17,23 @@ from support.servers import RawClient, Server
 
 CLAIM = {"minWireVersion": 0, "maxWireVersion": 25}
 SAMPLES: dict[str, Any] = {
-    "array": [], "binary": b"", "bool": True, "count": 1, "hint": "x", "int": 1, "number": 1,
+    "array": [],
+    "binary": b"",
+    "bool": True,
+    "count": 1,
+    "hint": "x",
+    "int": 1,
+    "number": 1,
     "object": {},
-    "string": "x.y", "timestamp": Timestamp(1, 1), "uuid": Binary(bytes(16), 4), "any": 1,
-    "safe bool": True, "objects": [], "string|object": "x", "object|array": {}, "whole": 1,
+    "string": "x.y",
+    "timestamp": Timestamp(1, 1),
+    "uuid": Binary(bytes(16), 4),
+    "any": 1,
+    "safe bool": True,
+    "objects": [],
+    "string|object": "x",
+    "object|array": {},
+    "whole": 1,
     "exact": 1,
 }
 
@@ -106,18 +119,22 @@ def test_a_claim_is_worth_nothing_where_there_is_one(raw_keyed: RawClient) -> No
 def test_who_cannot_prove_it_is_refused(raw_keyed: RawClient, proofs: Any) -> None:
     for greeted in (False, True):
         if greeted:
-            raw_keyed.command({
-                "hello": 1, "internalClient": CLAIM, "clusterNonce": b"n" * 32, "$db": "admin",
-            })
+            raw_keyed.command(
+                {"hello": 1, "internalClient": CLAIM, "clusterNonce": b"n" * 32, "$db": "admin"}
+            )
         reply = raw_keyed.command({"_psdbLogin": 1, "proofs": proofs, "$db": "admin"})
         assert reply["code"] == (18 if type(proofs) is list and proofs != [None] else 14)
         assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
 
 
-@pytest.mark.parametrize(("key", "reason"), [
-    ("", "only one of the two servers has a key"), ("AnotherKey", "the servers' keys differ"),
-    ("ServersKey", None),
-])
+@pytest.mark.parametrize(
+    ("key", "reason"),
+    [
+        ("", "only one of the two servers has a key"),
+        ("AnotherKey", "the servers' keys differ"),
+        ("ServersKey", None),
+    ],
+)
 def test_a_router_needs_the_config_servers_key(
     keyed: Server, tmp_path: Path, key: str, reason: str | None
 ) -> None:

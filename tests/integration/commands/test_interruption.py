@@ -21,31 +21,37 @@ Doc = dict[str, Any]
 DOCUMENTS = 3000
 BOUND_SECONDS = 60.0
 # Some tenths of a millisecond of work, which no index spares.
-SLOW: Doc = {"$reduce": {
-    "input": {"$range": [0, 600]}, "initialValue": 0, "in": {"$add": ["$$value", "$$this"]},
-}}
+SLOW: Doc = {
+    "$reduce": {
+        "input": {"$range": [0, 600]},
+        "initialValue": 0,
+        "in": {"$add": ["$$value", "$$this"]},
+    }
+}
 NEVER: Doc = {"$expr": {"$lt": [SLOW, 0]}}
 WORK: dict[str, Doc] = {
     "scan": {"find": "c", "filter": NEVER},
     "count": {"count": "c", "query": NEVER},
     "distinct": {"distinct": "c", "key": "a", "query": NEVER},
     "sort": {
-        "aggregate": "c", "pipeline": [{"$set": {"k": SLOW}}, {"$sort": {"k": 1}}], "cursor": {},
+        "aggregate": "c",
+        "pipeline": [{"$set": {"k": SLOW}}, {"$sort": {"k": 1}}],
+        "cursor": {},
     },
     "group": {
-        "aggregate": "c", "pipeline": [{"$group": {"_id": {"$add": [SLOW, "$_id"]}}}],
+        "aggregate": "c",
+        "pipeline": [{"$group": {"_id": {"$add": [SLOW, "$_id"]}}}],
         "cursor": {},
     },
     "update": {"update": "c", "updates": [{"q": {}, "u": [{"$set": {"k": SLOW}}], "multi": True}]},
     "delete": {"delete": "c", "deletes": [{"q": NEVER, "limit": 0}]},
     "findAndModify": {"findAndModify": "c", "query": NEVER, "remove": True},
     "bulkWrite": {
-        "bulkWrite": 1, "ops": [{"delete": 0, "filter": NEVER, "multi": True}],
+        "bulkWrite": 1,
+        "ops": [{"delete": 0, "filter": NEVER, "multi": True}],
         "nsInfo": [{"ns": "interrupted.c"}],
     },
-    "createIndexes": {
-        "createIndexes": "c", "indexes": [{"key": {"many": 1}, "name": "many_1"}],
-    },
+    "createIndexes": {"createIndexes": "c", "indexes": [{"key": {"many": 1}, "name": "many_1"}]},
 }
 
 
@@ -130,7 +136,8 @@ def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name:
 CURSORS: dict[str, Doc] = {
     "find": {"find": "v", "filter": NEVER, "batchSize": 0},
     "aggregate": {
-        "aggregate": "v", "pipeline": [{"$group": {"_id": "$_id"}}, {"$match": NEVER}],
+        "aggregate": "v",
+        "pipeline": [{"$group": {"_id": "$_id"}}, {"$match": NEVER}],
         "cursor": {"batchSize": 0},
     },
 }

@@ -64,16 +64,23 @@ def test_pipelines(things: Any) -> None:
         "accumulate": "function(state, v) { return {n: state.n + 1, s: state.s + v}; }",
         "accumulateArgs": ["$_id"],
         "merge": "function(a, b) { return {n: a.n + b.n, s: a.s + b.s}; }",
-        "finalize": "function(state) { return state.s / state.n; }", "lang": "js",
+        "finalize": "function(state) { return state.s / state.n; }",
+        "lang": "js",
     }
-    rows = list(things.aggregate([
-        {"$group": {"_id": "$a", "mean": {"$accumulator": average}}}, {"$sort": {"_id": 1}},
-    ]))
+    rows = list(
+        things.aggregate(
+            [{"$group": {"_id": "$a", "mean": {"$accumulator": average}}}, {"$sort": {"_id": 1}}]
+        )
+    )
     assert rows == [{"_id": a, "mean": 295.0 + a} for a in range(10)]
-    rows = list(things.aggregate([
-        {"$match": {"_id": {"$lt": 2}}},
-        {"$project": {"t": function("function(s, i) { return s + i; }", "$s", "$_id")}},
-    ]))
+    rows = list(
+        things.aggregate(
+            [
+                {"$match": {"_id": {"$lt": 2}}},
+                {"$project": {"t": function("function(s, i) { return s + i; }", "$s", "$_id")}},
+            ]
+        )
+    )
     assert rows == [{"_id": 0, "t": "n00"}, {"_id": 1, "t": "n11"}]
     with pytest.raises(OperationFailure, match="not allowed in this context"):
         list(things.aggregate([{"$match": {"$where": "true"}}]))
@@ -119,9 +126,9 @@ UPDATES: dict[str, dict[str, Any]] = {
     "upsert": {"update": "things", "updates": [{"q": {"_id": 9}, "u": SLOW, "upsert": True}]},
     "findAndModify": {"findAndModify": "things", "query": {"_id": 1}, "update": SLOW},
     "merge": {
-        "aggregate": "things", "cursor": {}, "pipeline": [
-            {"$match": {"_id": 1}}, {"$merge": {"into": "things", "whenMatched": SLOW}},
-        ],
+        "aggregate": "things",
+        "cursor": {},
+        "pipeline": [{"$match": {"_id": 1}}, {"$merge": {"into": "things", "whenMatched": SLOW}}],
     },
 }
 
@@ -134,7 +141,8 @@ def test_a_script_in_an_update_may_take_its_time(db: Db, things: Any, name: str)
 
 EXPLAINED: dict[str, tuple[dict[str, Any], str]] = {
     "find": (
-        {"find": "things", "filter": {"_id": 1, "$where": "sleep(1200); return true"}}, "nReturned"
+        {"find": "things", "filter": {"_id": 1, "$where": "sleep(1200); return true"}},
+        "nReturned",
     ),
     "update": (UPDATES["one"], "nWouldModify"),
 }
@@ -198,10 +206,16 @@ def test_a_record_that_changes_while_a_script_looks_at_it(
 
 
 def map_reduce(db: Db, **options: Any) -> dict[str, Any]:
-    reply = db.command(SON([
-        ("mapReduce", "things"), ("map", "function() { emit(this.a, 1); }"),
-        ("reduce", "function(key, values) { return Array.sum(values); }"), *options.items(),
-    ]))
+    reply = db.command(
+        SON(
+            [
+                ("mapReduce", "things"),
+                ("map", "function() { emit(this.a, 1); }"),
+                ("reduce", "function(key, values) { return Array.sum(values); }"),
+                *options.items(),
+            ]
+        )
+    )
     return {name: reply[name] for name in ("results", "result") if name in reply}
 
 
@@ -210,15 +224,24 @@ def test_map_reduce_inline(things: Any) -> None:
     expected = [{"_id": float(a), "value": 60.0} for a in range(10)]
     assert map_reduce(db, out={"inline": 1}) == {"results": expected}
     reply = map_reduce(
-        db, out={"inline": 1}, query={"a": {"$lt": 2}}, sort={"_id": -1}, limit=5,
+        db,
+        out={"inline": 1},
+        query={"a": {"$lt": 2}},
+        sort={"_id": -1},
+        limit=5,
         finalize="function(key, value) { return {k: key, v: value * factor}; }",
-        scope={"factor": 10}, verbose=True, jsMode=True,
+        scope={"factor": 10},
+        verbose=True,
+        jsMode=True,
     )
     assert reply["results"] == [
-        {"_id": 0.0, "value": {"k": 0.0, "v": 20.0}}, {"_id": 1.0, "value": {"k": 1.0, "v": 30.0}},
+        {"_id": 0.0, "value": {"k": 0.0, "v": 20.0}},
+        {"_id": 1.0, "value": {"k": 1.0, "v": 30.0}},
     ]
     reply = map_reduce(
-        db, out={"inline": 1}, map="function() { emit(this.s.slice(0, 1), this._id); }",
+        db,
+        out={"inline": 1},
+        map="function() { emit(this.s.slice(0, 1), this._id); }",
         reduce="function(key, values) { return Math.max.apply(null, values); }",
     )
     assert reply["results"] == [{"_id": "n", "value": 599.0}]

@@ -19,7 +19,8 @@ COUNT, MEGABYTES = 24, 2
 EXPLODE: list[dict[str, Any]] = [
     {
         "$lookup": {
-            "from": "numbers", "as": "j",
+            "from": "numbers",
+            "as": "j",
             "pipeline": [{"$lookup": {"from": "numbers", "pipeline": [], "as": "k"}}],
         }
     }
@@ -60,9 +61,9 @@ def test_no_document_is_lost_between_large_batches(
 
 def test_a_result_no_reply_can_hold_is_an_error(big: Coll) -> None:
     with pytest.raises(OperationFailure) as caught:
-        big.aggregate([
-            {"$match": {"y": {"$lt": 9}}}, {"$group": {"_id": None, "all": {"$push": "$x"}}},
-        ])
+        big.aggregate(
+            [{"$match": {"y": {"$lt": 9}}}, {"$group": {"_id": None, "all": {"$push": "$x"}}}]
+        )
     assert caught.value.code == 10334
 
 

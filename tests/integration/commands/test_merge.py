@@ -101,7 +101,8 @@ def placed() -> list[Any]:
     """Return each case with the places where it can be: a sharded target is there before it."""
     return [
         pytest.param(one, place, id=f"{one.name}-{place}")
-        for one in CASES for place in ("db", "member_db", "sharded")
+        for one in CASES
+        for place in ("db", "member_db", "sharded")
         if place != "sharded" or (one.after is not None and not one.indexes)
     ]
 

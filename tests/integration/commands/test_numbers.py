@@ -62,8 +62,13 @@ ROWS: Final[list[tuple[Doc, int | Doc]]] = [
     ({"create": "x", "capped": True, "size": NAN}, 2),
     ({"create": "x", "capped": True, "size": 4096, "max": INFINITY}, 2),
     ({"create": "x", "capped": True, "size": D("1.5"), "max": D("NaN")}, 0),
-    ({"createIndexes": "c", "indexes": [
-        {"key": {"d": 1}, "name": "d", "expireAfterSeconds": NAN}]}, 67),
+    (
+        {
+            "createIndexes": "c",
+            "indexes": [{"key": {"d": 1}, "name": "d", "expireAfterSeconds": NAN}],
+        },
+        67,
+    ),
 ]
 
 
@@ -91,13 +96,34 @@ def test_numbers_are_taken_as_mongodb_takes_them(database: Any) -> None:
 
 
 ODD: Final = (
-    D("1"), D("1.5"), D("NaN"), D("Infinity"), D("1E+6000"), D("0"), NAN, INFINITY, -INFINITY, 0,
-    -1, 1.5, Int64(2**63 - 1), Int64(-(2**63)), 1e300,
+    D("1"),
+    D("1.5"),
+    D("NaN"),
+    D("Infinity"),
+    D("1E+6000"),
+    D("0"),
+    NAN,
+    INFINITY,
+    -INFINITY,
+    0,
+    -1,
+    1.5,
+    Int64(2**63 - 1),
+    Int64(-(2**63)),
+    1e300,
 )
-_NOT_ALONE: Final = frozenset({
-    "dropDatabase", "fsync", "fsyncUnlock", "logRotate", "profile",
-    "setFeatureCompatibilityVersion", "setUserWriteBlockMode", "shutdown",
-})
+_NOT_ALONE: Final = frozenset(
+    {
+        "dropDatabase",
+        "fsync",
+        "fsyncUnlock",
+        "logRotate",
+        "profile",
+        "setFeatureCompatibilityVersion",
+        "setUserWriteBlockMode",
+        "shutdown",
+    }
+)
 """Commands that other tests on the same server would notice."""
 _REQUIRED: Final[Doc] = {"array": [], "bool": True, "object": {}, "objects": [], "string": "c"}
 

@@ -58,9 +58,7 @@ def test_a_lock_holds_writes_back(member_client: Any, member_db: Any) -> None:
         with pytest.raises(ExecutionTimeout):
             member_db.command("insert", "c", documents=[{"_id": 2}], maxTimeMS=700)
         with pytest.raises(ExecutionTimeout):
-            member_db.command(
-                "aggregate", "c", pipeline=[{"$out": "d"}], cursor={}, maxTimeMS=700
-            )
+            member_db.command("aggregate", "c", pipeline=[{"$out": "d"}], cursor={}, maxTimeMS=700)
         waiting = [row for row in admin.command("currentOp")["inprog"] if row["waitingForLock"]]
         assert [row["op"] for row in waiting] == ["insert"]
         assert admin.command("currentOp")["fsyncLock"] is True
@@ -90,8 +88,12 @@ def test_a_router_locks_all_its_shards(db: Any) -> None:
         assert db.client.no_such_database.c.find_one({}, max_time_ms=5000) is None
         for writing in (
             {"aggregate": "c", "pipeline": [{"$out": "x"}], "cursor": {}},
-            {"mapReduce": "c", "map": "function() { emit(1, 1); }",
-             "reduce": "function() { return 1; }", "out": "x"},
+            {
+                "mapReduce": "c",
+                "map": "function() { emit(1, 1); }",
+                "reduce": "function() { return 1; }",
+                "out": "x",
+            },
         ):
             with pytest.raises(ExecutionTimeout):
                 db.command({**writing, "maxTimeMS": 700})
@@ -149,9 +151,9 @@ def test_current_op_shows_what_is_idle(client: MongoClient[Any], db: Any) -> Non
     assert idle["cursor"]["nDocsReturned"] == 2
     assert idle["shard"] == "shard0"
     assert any(row["type"] == "op" and row["active"] is False for row in rows)
-    assert all("shard" not in row for row in client.admin.aggregate(
-        [{"$currentOp": {"localOps": True}}]
-    ))
+    assert all(
+        "shard" not in row for row in client.admin.aggregate([{"$currentOp": {"localOps": True}}])
+    )
     cursor.close()
 
 

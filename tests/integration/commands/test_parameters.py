@@ -97,9 +97,13 @@ def test_several_are_set_at_once_or_none(client: Client) -> None:
 @pytest.mark.parametrize(
     ("spec", "code"),
     [
-        ({"showDetails": "yes"}, 14), ({"allParameters": "yes"}, 14), ({"none": 1}, 40415),
-        ({"allParameters": True, "setAt": 1}, 14), ({"allParameters": True, "setAt": "x"}, 2),
-        ({"allParameters": False}, 72), (1, 72),
+        ({"showDetails": "yes"}, 14),
+        ({"allParameters": "yes"}, 14),
+        ({"none": 1}, 40415),
+        ({"allParameters": True, "setAt": 1}, 14),
+        ({"allParameters": True, "setAt": "x"}, 2),
+        ({"allParameters": False}, 72),
+        (1, 72),
     ],
 )
 def test_options_of_get_parameter(client: Client, spec: Any, code: int) -> None:
@@ -129,10 +133,7 @@ def lines(client: Client, text: str) -> list[str]:
     return [line for line in log if text in line]
 
 
-@pytest.mark.parametrize(
-    "setting",
-    [{"logLevel": 1}, {"logComponentVerbosity": {"command": 1}}],
-)
+@pytest.mark.parametrize("setting", [{"logLevel": 1}, {"logComponentVerbosity": {"command": 1}}])
 def test_lines_for_developers(client: Client, setting: Doc) -> None:
     def failures() -> int:
         client.ask([("d", {"find": "c", "filter": {"$no": 1}})])

@@ -10,8 +10,16 @@ from pymongo.errors import OperationFailure
 
 Db = Database[dict[str, Any]]
 DOCS: list[dict[str, Any]] = [
-    {"a": 1, "b": 1}, {"a": 1, "b": 2}, {"a": "x"}, {"a": None}, {"b": 5}, {"a": {"c": 1}},
-    {"a": 2.0}, {"a": 2}, {"a": True}, {"a": 3, "b": [1, 2]},
+    {"a": 1, "b": 1},
+    {"a": 1, "b": 2},
+    {"a": "x"},
+    {"a": None},
+    {"b": 5},
+    {"a": {"c": 1}},
+    {"a": 2.0},
+    {"a": 2},
+    {"a": True},
+    {"a": 3, "b": [1, 2]},
 ]
 
 
@@ -108,10 +116,17 @@ def test_a_pipeline_that_a_find_could_do_is_explained_as_one_plan(
     assert returned == len(list(member_db.things.aggregate(pipeline)))
 
 
-@pytest.mark.parametrize("stage", [
-    {"$project": {"a": 0}}, {"$project": {"x": "$a"}}, {"$unset": "a"}, {"$count": "n"},
-    {"$group": {"_id": "$b"}}, {"$sort": {"x": {"$meta": "textScore"}}},
-])
+@pytest.mark.parametrize(
+    "stage",
+    [
+        {"$project": {"a": 0}},
+        {"$project": {"x": "$a"}},
+        {"$unset": "a"},
+        {"$count": "n"},
+        {"$group": {"_id": "$b"}},
+        {"$sort": {"x": {"$meta": "textScore"}}},
+    ],
+)
 def test_other_pipelines_are_explained_by_stages(member_db: Db, stage: dict[str, Any]) -> None:
     member_db.things.insert_one({"a": 1})
     member_db.things.create_index([("t", "text")])

@@ -39,8 +39,9 @@ def statistics(db: Db, command: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.fixture
 def orders(db: Db) -> Any:
-    db.orders.insert_many([
-        {"_id": n, "item": f"i{n % 10}", "price": n % 7, "quantity": n} for n in range(200)])
+    db.orders.insert_many(
+        [{"_id": n, "item": f"i{n % 10}", "price": n % 7, "quantity": n} for n in range(200)]
+    )
     db.orders.create_index([("item", 1)])
     db.orders.create_index([("item", 1), ("quantity", 1)])
     db.orders.create_index([("price", 1)])
@@ -194,7 +195,7 @@ def test_stages(orders: Any, command: Any, expected: list[str]) -> None:
     found = names(plan)
     assert found == expected or found[1:] == expected
     ran = statistics(orders.database, command)
-    assert names(ran["executionStages"])[-len(expected):] == expected
+    assert names(ran["executionStages"])[-len(expected) :] == expected
 
 
 def test_a_sort_beyond_its_memory_goes_to_disk(tmp_path: Path) -> None:
@@ -202,10 +203,10 @@ def test_a_sort_beyond_its_memory_goes_to_disk(tmp_path: Path) -> None:
     member = Server(["shardsvr", "--dbpath", str(dbpath)], dbpath)
     with member, MongoClient(member.uri) as client:
         db = client.sorted
-        db.c.insert_many([
-            {"_id": n, "a": n * 7919 % 5003, "pad": "x" * 200} for n in range(5003)])
+        db.c.insert_many([{"_id": n, "a": n * 7919 % 5003, "pad": "x" * 200} for n in range(5003)])
         client.admin.command(
-            {"setParameter": 1, "internalQueryMaxBlockingSortMemoryUsageBytes": 100_000})
+            {"setParameter": 1, "internalQueryMaxBlockingSortMemoryUsageBytes": 100_000}
+        )
         expected = list(range(5003))
         assert [d["a"] for d in db.c.find().sort("a", 1).batch_size(500)] == expected
         descending = [d["a"] for d in db.c.find({"a": {"$lt": 3000}}).sort("a", -1)]
@@ -252,17 +253,24 @@ def test_explain_leaves_the_plan_cache_alone(member_db: Any) -> None:
     assert cached() == 1
 
 
-@pytest.mark.parametrize(("options", "counted", "skipped"), [
-    ({}, 100, 0), ({"limit": 30}, 30, 0), ({"skip": 90, "limit": 30}, 10, 90),
-    ({"skip": 200}, 0, 100),
-])
+@pytest.mark.parametrize(
+    ("options", "counted", "skipped"),
+    [
+        ({}, 100, 0),
+        ({"limit": 30}, 30, 0),
+        ({"skip": 90, "limit": 30}, 10, 90),
+        ({"skip": 200}, 0, 100),
+    ],
+)
 def test_a_count_returns_no_rows(
     member_db: Any, options: dict[str, int], counted: int, skipped: int
 ) -> None:
     member_db.c.insert_many({"_id": n, "a": n % 3} for n in range(100))
     member_db.c.create_index("_id")
     for query, stage in (
-        ({}, "RECORD_STORE_FAST_COUNT"), ({"_id": {"$gte": 0}}, "COUNT"), ({"x": None}, "COUNT"),
+        ({}, "RECORD_STORE_FAST_COUNT"),
+        ({"_id": {"$gte": 0}}, "COUNT"),
+        ({"x": None}, "COUNT"),
     ):
         command = {"count": "c", "query": query, **options}
         told = member_db.command("explain", command, verbosity="executionStats")

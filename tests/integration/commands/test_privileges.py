@@ -42,18 +42,19 @@ def test_no_needs_are_told_of_commands_that_are_not_there() -> None:
 
 
 def test_actions_are_mongodbs() -> None:
-    assert {need.action for needs in NEEDS.values() for need in needs} == set(
-        ACTIONS.split()
-    )
+    assert {need.action for needs in NEEDS.values() for need in needs} == set(ACTIONS.split())
 
 
-@pytest.mark.parametrize(("name", "needs"), [
-    ("find", {("find", On.COLLECTION)}),
-    ("drop", {("dropCollection", On.COLLECTION)}),
-    ("ping", set()),
-    ("dropDatabase", {("dropDatabase", On.DATABASE)}),
-    ("_shardsvrMoveRange", set(INTERNAL)),
-    ("killOp", {("killop", On.OTHERS)}),
-])
+@pytest.mark.parametrize(
+    ("name", "needs"),
+    [
+        ("find", {("find", On.COLLECTION)}),
+        ("drop", {("dropCollection", On.COLLECTION)}),
+        ("ping", set()),
+        ("dropDatabase", {("dropDatabase", On.DATABASE)}),
+        ("_shardsvrMoveRange", set(INTERNAL)),
+        ("killOp", {("killop", On.OTHERS)}),
+    ],
+)
 def test_needs_of_some(name: str, needs: set[tuple[str, On]]) -> None:
     assert set(MEMBER_COMMANDS[name].needs or ()) == needs

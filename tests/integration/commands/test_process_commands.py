@@ -122,8 +122,10 @@ def test_validate_db_metadata(db: Any) -> None:
     (error,) = reply["apiVersionErrors"]
     assert (error["ns"], error["code"]) == (f"{db.name}.view", 323)
     loose = {"version": "1", "strict": False}
-    assert db.command("validateDBMetadata", 1, apiParameters=loose, db=db.name)[
-        "apiVersionErrors"] == []
+    assert (
+        db.command("validateDBMetadata", 1, apiParameters=loose, db=db.name)["apiVersionErrors"]
+        == []
+    )
 
 
 def test_set_index_commit_quorum_needs_a_build(db: Any) -> None:
@@ -165,9 +167,7 @@ def test_a_router_counts_cursors_that_live_on_shards(fresh_server: Server) -> No
         assert counts() == (0, 0, 1)
 
 
-def test_all_nodes_of_the_process_name_the_port_that_is_served(
-    db: Any, server: Server
-) -> None:
+def test_all_nodes_of_the_process_name_the_port_that_is_served(db: Any, server: Server) -> None:
     db.c.insert_one({})
     (row,) = db.c.aggregate([{"$indexStats": {}}])
     assert row["host"] == f"localhost:{server.port}"

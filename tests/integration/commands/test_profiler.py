@@ -74,10 +74,9 @@ def test_get_more_and_commands(profiled: Any) -> None:
 
 def test_writes_one_entry_a_statement(profiled: Any) -> None:
     profiled.things.insert_many([{"_id": 1000}, {"_id": 1001}])
-    profiled.things.bulk_write([
-        UpdateOne({"a": 2}, {"$set": {"b": 1}}),
-        ReplaceOne({"_id": 2000}, {"b": 2}, upsert=True),
-    ])
+    profiled.things.bulk_write(
+        [UpdateOne({"a": 2}, {"$set": {"b": 1}}), ReplaceOne({"_id": 2000}, {"b": 2}, upsert=True)]
+    )
     profiled.things.update_many({"a": 4}, {"$set": {"b": 1}})
     profiled.things.delete_many({"a": 5})
     (insert,) = entries(profiled, op="insert")
@@ -124,7 +123,7 @@ def test_a_filter_chooses(profiled: Any) -> None:
     (entry,) = entries(profiled, op="query", nreturned={"$gt": 1})
     assert entry["nreturned"] == 100
     assert profiled.command("profile", 1, filter="unset")["filter"] == {
-        "$and": [{"op": {"$eq": "query"}}, {"nreturned": {"$gt": 20}}],
+        "$and": [{"op": {"$eq": "query"}}, {"nreturned": {"$gt": 20}}]
     }
 
 
@@ -146,8 +145,11 @@ def test_the_slow_query_log(member_server: Server, member_db: Any) -> None:
         member_db.command("profile", 0, slowms=100)
 
     def finds() -> list[dict[str, Any]]:
-        lines = [json.loads(line) for line in member_server.log_text().splitlines()
-                 if '"Slow query"' in line and member_db.things.full_name in line]
+        lines = [
+            json.loads(line)
+            for line in member_server.log_text().splitlines()
+            if '"Slow query"' in line and member_db.things.full_name in line
+        ]
         return [line["attr"] for line in lines if line["attr"]["command"] == "find"]
 
     (attr,) = until(finds)  # the log is written beside the answers

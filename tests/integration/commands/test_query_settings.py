@@ -42,8 +42,13 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     server = Server.up(tmp_path_factory.mktemp("query-settings") / "data")
     with server, MongoClient(server.uri) as client:
         client.test.pizzaOrders.insert_many(
-            {"_id": n, "type": ("pepperoni", "cheese")[n % 2], "size": "medium",
-             "totalNumber": n % 7, "orderDate": datetime(2023, 1 + n % 12, 13)}
+            {
+                "_id": n,
+                "type": ("pepperoni", "cheese")[n % 2],
+                "size": "medium",
+                "totalNumber": n % 7,
+                "orderDate": datetime(2023, 1 + n % 12, 13),
+            }
             for n in range(60)
         )
         client.test.pizzaOrders.create_index("orderDate")
@@ -109,8 +114,9 @@ def test_hints_choose_the_index_of_a_find(own: Client) -> None:
     assert "querySettings" not in before
     reply = put(own, FIND, {**hints("orderDate_1"), "queryFramework": "classic"})
     settings = {
-        "indexHints": [{"ns": {"db": "test", "coll": "pizzaOrders"},
-                        "allowedIndexes": ["orderDate_1"]}],
+        "indexHints": [
+            {"ns": {"db": "test", "coll": "pizzaOrders"}, "allowedIndexes": ["orderDate_1"]}
+        ],
         "queryFramework": "classic",
     }
     (row,) = shown(own)
@@ -132,8 +138,13 @@ def test_hints_choose_the_index_of_a_find(own: Client) -> None:
 
 def test_they_are_for_every_query_of_the_shape_and_above_its_hint(own: Client) -> None:
     put(own, FIND, hints("totalNumber_1"))
-    other = {**FIND, "filter": {"orderDate": {"$gt": datetime(2020, 5, 5)}}, "limit": 3,
-             "hint": "orderDate_1", "comment": "x"}
+    other = {
+        **FIND,
+        "filter": {"orderDate": {"$gt": datetime(2020, 5, 5)}},
+        "limit": 3,
+        "hint": "orderDate_1",
+        "comment": "x",
+    }
     assert indexes_of(planner(own, other)["winningPlan"]) == {"totalNumber_1"}
     assert len(own.test.command(other)["cursor"]["firstBatch"]) == 3
     for change in (
@@ -182,8 +193,9 @@ def test_a_rejected_shape_is_refused_until_it_is_let_in_again(own: Client) -> No
 
 
 def test_a_view_is_refused_and_hinted(own: Client) -> None:
-    own.test.create_collection("mediums", viewOn="pizzaOrders", pipeline=[
-        {"$match": {"size": "medium"}}])
+    own.test.create_collection(
+        "mediums", viewOn="pizzaOrders", pipeline=[{"$match": {"size": "medium"}}]
+    )
     query = {"find": "mediums", "filter": {"type": "cheese"}}
     put(own, query, {"reject": True})
     with pytest.raises(OperationFailure) as caught:

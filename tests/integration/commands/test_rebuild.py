@@ -64,8 +64,10 @@ def test_convert_to_capped(db: Any) -> None:
     assert 20 < len(kept) < 40
     assert list(db.c.index_information()) == ["_id_"]
     assert db.list_collection_names() == ["c"]
-    for bad, code in (({"convertToCapped": "nowhere", "size": 10}, 26),
-                      ({"convertToCapped": "c"}, 72)):
+    for bad, code in (
+        ({"convertToCapped": "nowhere", "size": 10}, 26),
+        ({"convertToCapped": "c"}, 72),
+    ):
         with pytest.raises(OperationFailure) as caught:
             db.command(bad)
         assert caught.value.code == code
@@ -136,15 +138,23 @@ def test_bson_conformance(member_server: Server, member_db: Any) -> None:
     reply = member_db.command("validate", "c", checkBSONConformance=True)
     assert (reply["valid"], reply["nNonCompliantDocuments"]) == (True, 1)
     assert len(reply["warnings"]) == 1
-    assert RawClient(("127.0.0.1", member_server.port)).command(
-        {"validate": "c", "$db": member_db.name}
-    )["nNonCompliantDocuments"] == 0
+    assert (
+        RawClient(("127.0.0.1", member_server.port)).command(
+            {"validate": "c", "$db": member_db.name}
+        )["nNonCompliantDocuments"]
+        == 0
+    )
 
 
-@pytest.mark.parametrize(("command", "code"), [
-    ({"reIndex": "c"}, 59), ({"compact": "c"}, 115), ({"dbHash": 1}, 59),
-    ({"cloneCollectionAsCapped": "c", "toCollection": "d", "size": 1}, 59),
-])
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        ({"reIndex": "c"}, 59),
+        ({"compact": "c"}, 115),
+        ({"dbHash": 1}, 59),
+        ({"cloneCollectionAsCapped": "c", "toCollection": "d", "size": 1}, 59),
+    ],
+)
 def test_a_router_does_not_do_what_members_do(
     client: Any, command: dict[str, Any], code: int
 ) -> None:

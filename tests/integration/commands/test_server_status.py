@@ -15,16 +15,35 @@ Doc = dict[str, Any]
 
 TIMES = {"$clusterTime", "ok", "operationTime"}
 READ_BY_MONGOSTAT = (
-    "opcounters.insert", "opcountersRepl.insert", "mem.virtual", "mem.resident",
-    "connections.current", "globalLock.currentQueue.readers", "globalLock.currentQueue.writers",
-    "globalLock.activeClients.readers", "globalLock.activeClients.writers", "network.bytesIn",
-    "network.bytesOut", "extra_info.page_faults", "storageEngine.name", "uptimeMillis",
+    "opcounters.insert",
+    "opcountersRepl.insert",
+    "mem.virtual",
+    "mem.resident",
+    "connections.current",
+    "globalLock.currentQueue.readers",
+    "globalLock.currentQueue.writers",
+    "globalLock.activeClients.readers",
+    "globalLock.activeClients.writers",
+    "network.bytesIn",
+    "network.bytesOut",
+    "extra_info.page_faults",
+    "storageEngine.name",
+    "uptimeMillis",
 )
 READ_BY_EXPORTERS = (
-    "asserts.user", "asserts.regular", "catalogStats.views", "globalLock.totalTime", "locks.Global",
-    "metrics.commands.insert.total", "metrics.cursor.open.total", "metrics.cursor.timedOut",
-    "metrics.document.inserted", "metrics.queryExecutor.scannedObjects",
-    "metrics.ttl.deletedDocuments", "network.numRequests", "opLatencies.reads.latency",
+    "asserts.user",
+    "asserts.regular",
+    "catalogStats.views",
+    "globalLock.totalTime",
+    "locks.Global",
+    "metrics.commands.insert.total",
+    "metrics.cursor.open.total",
+    "metrics.cursor.timedOut",
+    "metrics.document.inserted",
+    "metrics.queryExecutor.scannedObjects",
+    "metrics.ttl.deletedDocuments",
+    "network.numRequests",
+    "opLatencies.reads.latency",
     "transactions.totalStarted",
 )
 
@@ -89,14 +108,16 @@ def test_opcounters(client: Client, command: Doc, counted: Doc) -> None:
 
 def test_documents_errors_and_failures_are_counted(member: Client) -> None:
     before = status(member)
-    member.ask([
-        ("s", {"insert": "d", "documents": [{"_id": 1}, {"_id": 2}, {"_id": 1}]}),
-        ("s", {"update": "d", "updates": [{"q": {}, "u": {"$set": {"a": 1}}, "multi": True}]}),
-        ("s", {"update": "d", "updates": [{"q": {"_id": 9}, "u": {"a": 1}, "upsert": True}]}),
-        ("s", {"find": "d"}),
-        ("s", {"find": "d", "filter": {"$no": 1}}),
-        ("s", {"delete": "d", "deletes": [{"q": {}, "limit": 0}]}),
-    ])
+    member.ask(
+        [
+            ("s", {"insert": "d", "documents": [{"_id": 1}, {"_id": 2}, {"_id": 1}]}),
+            ("s", {"update": "d", "updates": [{"q": {}, "u": {"$set": {"a": 1}}, "multi": True}]}),
+            ("s", {"update": "d", "updates": [{"q": {"_id": 9}, "u": {"a": 1}, "upsert": True}]}),
+            ("s", {"find": "d"}),
+            ("s", {"find": "d", "filter": {"$no": 1}}),
+            ("s", {"delete": "d", "deletes": [{"q": {}, "limit": 0}]}),
+        ]
+    )
     after = status(member)
     documents = {"inserted": 3, "updated": 2, "returned": 3, "deleted": 3}
     for name, count in documents.items():

@@ -73,7 +73,9 @@ def test_cluster_parameters(own: Any) -> None:
     assert row == {"_id": "defaultMaxTimeMS", "clusterParameterTime": never, "readOperations": 0}
     names = [r["_id"] for r in admin.command("getClusterParameter", "*")["clusterParameters"]]
     assert names == [
-        "changeStreamOptions", "changeStreams", "defaultMaxTimeMS",
+        "changeStreamOptions",
+        "changeStreams",
+        "defaultMaxTimeMS",
         "pauseMigrationsDuringMultiUpdates",
     ]
     refused(own, {"getClusterParameter": "nonsense"}, 4)
@@ -107,10 +109,16 @@ def test_the_user_write_block(own: Any) -> None:
     own.admin.command("setUserWriteBlockMode", 1, **{"global": True})
     try:
         for command in (
-            {"insert": "blocked", "documents": [{}]}, {"drop": "blocked"}, {"create": "x"},
+            {"insert": "blocked", "documents": [{}]},
+            {"drop": "blocked"},
+            {"create": "x"},
             {"aggregate": "blocked", "pipeline": [{"$out": "x"}], "cursor": {}},
-            {"mapReduce": "blocked", "map": "function() { emit(1, 1); }",
-             "reduce": "function() { return 1; }", "out": "x"},
+            {
+                "mapReduce": "blocked",
+                "map": "function() { emit(1, 1); }",
+                "reduce": "function() { return 1; }",
+                "out": "x",
+            },
         ):
             with pytest.raises(OperationFailure) as caught:
                 own.test.command(command)

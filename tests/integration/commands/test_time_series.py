@@ -36,7 +36,10 @@ def test_listed_as_time_series(db: Any, weather: Any) -> None:
     rows = {row["name"]: row for row in db.list_collections()}
     assert rows["weather"]["type"] == "timeseries"
     assert rows["weather"]["options"]["timeseries"] == {
-        "timeField": "t", "metaField": "m", "granularity": "seconds", "bucketMaxSpanSeconds": 3600,
+        "timeField": "t",
+        "metaField": "m",
+        "granularity": "seconds",
+        "bucketMaxSpanSeconds": 3600,
     }
     assert rows["system.buckets.weather"]["type"] == "collection"
     assert weather.index_information() == {"m_1_t_1": {"v": 2, "key": [("m", 1), ("t", 1)]}}
@@ -50,10 +53,19 @@ def test_finding_by_time_and_metadata(weather: Any) -> None:
     assert weather.find_one({"_id": 7})["c"] == 3.5
     plan = weather.find({"m": {"sensor": 2}, "t": day}).explain()["queryPlanner"]
     assert "m_1_t_1" in str(plan["winningPlan"])
-    rows = list(weather.aggregate([
-        {"$match": {"t": {"$lt": START + 3 * HOUR}}},
-        {"$group": {"_id": {"$dateTrunc": {"date": "$t", "unit": "day"}}, "c": {"$avg": "$c"}}},
-    ]))
+    rows = list(
+        weather.aggregate(
+            [
+                {"$match": {"t": {"$lt": START + 3 * HOUR}}},
+                {
+                    "$group": {
+                        "_id": {"$dateTrunc": {"date": "$t", "unit": "day"}},
+                        "c": {"$avg": "$c"},
+                    }
+                },
+            ]
+        )
+    )
     assert rows == [{"_id": START, "c": 0.5}]
 
 
@@ -155,12 +167,17 @@ def test_out_to_a_time_series_collection(db: Any, weather: Any) -> None:
     assert db.copy.options()["timeseries"]["timeField"] == "t"
     weather.aggregate([{"$limit": 2}, {"$out": spec}])
     assert db.copy.count_documents({}) == 2
-    assert code_of(weather.aggregate, [{"$project": {"t": 1, "x": "$m"}}, {"$unset": "t"},
-                                       {"$out": spec}]) == 2
+    assert (
+        code_of(
+            weather.aggregate, [{"$project": {"t": 1, "x": "$m"}}, {"$unset": "t"}, {"$out": spec}]
+        )
+        == 2
+    )
     assert db.copy.count_documents({}) == 2
-    assert code_of(
-        weather.aggregate, [{"$out": {**spec, "timeseries": {"timeField": "other"}}}]
-    ) == 7406103
+    assert (
+        code_of(weather.aggregate, [{"$out": {**spec, "timeseries": {"timeField": "other"}}}])
+        == 7406103
+    )
 
 
 def test_old_documents_expire(tmp_path: Path) -> None:
@@ -212,7 +229,10 @@ def test_buckets_for_dumps(db: Any) -> None:
     first = next(one for one in found if one.get("meta") == 0)
     assert first["control"]["version"] == 1
     assert first["control"]["min"] == {
-        "_id": first["data"]["_id"]["0"], "t": START, "v": {"a": 0, "b": [0, 1]}, "x": 1,
+        "_id": first["data"]["_id"]["0"],
+        "t": START,
+        "v": {"a": 0, "b": [0, 1]},
+        "x": 1,
     }
     assert first["control"]["max"]["v"] == {"a": 1998, "b": [1998, 1]}
     assert first["control"]["max"]["x"] == "-"

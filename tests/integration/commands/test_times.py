@@ -10,8 +10,13 @@ from support.servers import RawClient, Server
 def test_no_answer_tells_an_earlier_time_than_one_before(server: Server, db: Any) -> None:
     client = RawClient(("127.0.0.1", server.port))
     commands = [
-        {"insert": "c", "documents": [{}]}, {"nosuch": 1}, {"insert": "c", "documents": [{}]},
-        {"ping": 1}, {"insert": "c", "documents": [{}]}, {"find": "c"}, {"hello": 1},
+        {"insert": "c", "documents": [{}]},
+        {"nosuch": 1},
+        {"insert": "c", "documents": [{}]},
+        {"ping": 1},
+        {"insert": "c", "documents": [{}]},
+        {"find": "c"},
+        {"hello": 1},
     ]
     times = []
     for command in commands:

@@ -20,13 +20,15 @@ def test_expired_documents_are_deleted(tmp_path: Path) -> None:
         now = datetime.datetime.now(datetime.UTC)
         collection = client.ttl.c
         collection.create_index("at", expireAfterSeconds=60)
-        collection.insert_many([
-            {"_id": "old", "at": now - datetime.timedelta(seconds=120)},
-            {"_id": "array", "at": [now, now - datetime.timedelta(seconds=120)]},
-            {"_id": "new", "at": now},
-            {"_id": "none"},
-            {"_id": "text", "at": "yesterday"},
-        ])
+        collection.insert_many(
+            [
+                {"_id": "old", "at": now - datetime.timedelta(seconds=120)},
+                {"_id": "array", "at": [now, now - datetime.timedelta(seconds=120)]},
+                {"_id": "new", "at": now},
+                {"_id": "none"},
+                {"_id": "text", "at": "yesterday"},
+            ]
+        )
         deadline = time.monotonic() + 20
         while collection.count_documents({}) != 3 and time.monotonic() < deadline:
             time.sleep(0.05)

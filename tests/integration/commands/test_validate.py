@@ -19,9 +19,9 @@ def test_figures(db: Any) -> None:
     assert {row["spec"]["name"]: row["valid"] for row in details} == {"_id_": True, "tags_1": True}
 
 
-@pytest.mark.parametrize("options", [
-    {}, {"background": True}, pytest.param({"full": True}, marks=pytest.mark.long),
-])
+@pytest.mark.parametrize(
+    "options", [{}, {"background": True}, pytest.param({"full": True}, marks=pytest.mark.long)]
+)
 def test_writes_meanwhile_disturb_nothing(db: Any, options: dict[str, Any]) -> None:
     db.c.create_index("n")
     db.c.insert_many({"_id": n, "n": n} for n in range(5000))

@@ -84,9 +84,10 @@ def test_writes_use_the_collations_of_their_collection(insensitive: Coll) -> Non
     assert insensitive.update_one({"n": "ALICE"}, update).matched_count == 1
     assert insensitive.update_many({"n": "aLICE"}, update).matched_count == 1
     assert insensitive.update_one({"_id": "k"}, update).matched_count == 1
-    assert insensitive.update_one(
-        {"n": "ALICE"}, update, collation={"locale": "simple"}
-    ).matched_count == 0
+    assert (
+        insensitive.update_one({"n": "ALICE"}, update, collation={"locale": "simple"}).matched_count
+        == 0
+    )
     assert insensitive.update_one({"n": "ALICE"}, update, upsert=True).upserted_id is None
     before = insensitive.find_one_and_update({"n": "BOB"}, update)
     assert before is not None
@@ -214,16 +215,19 @@ def test_a_replacement_without_the_id_first_counts_as_a_change(db: Any) -> None:
     assert list(db.c.find_one({})) == ["_id", "a"]
 
 
-@pytest.mark.parametrize(("key", "name"), [
-    (DBRef("c", 1), None),
-    ({"$ref": "c", "$id": 1, "$db": "d", "x": 1}, None),
-    ({"a": [DBRef("c", 1)]}, None),
-    ({"$id": 1, "$ref": "c"}, "$id"),
-    ({"$ref": 1, "$id": 1}, "$ref"),
-    ({"$ref": "c", "$id": 1, "$db": 1}, "$db"),
-    ({"x": 1, "$ref": "c", "$id": 1}, "$ref"),
-    ({"a": [{"$b": 1}]}, "$b"),
-])
+@pytest.mark.parametrize(
+    ("key", "name"),
+    [
+        (DBRef("c", 1), None),
+        ({"$ref": "c", "$id": 1, "$db": "d", "x": 1}, None),
+        ({"a": [DBRef("c", 1)]}, None),
+        ({"$id": 1, "$ref": "c"}, "$id"),
+        ({"$ref": 1, "$id": 1}, "$ref"),
+        ({"$ref": "c", "$id": 1, "$db": 1}, "$db"),
+        ({"x": 1, "$ref": "c", "$id": 1}, "$ref"),
+        ({"a": [{"$b": 1}]}, "$b"),
+    ],
+)
 def test_an_id_has_no_dollar_names_but_those_of_a_reference(
     coll: Coll, key: Any, name: str | None
 ) -> None:

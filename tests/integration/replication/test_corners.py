@@ -17,7 +17,8 @@ def test_large_documents_time_limits_and_priorities(tmp_path: Path) -> None:
         document = replicas.configuration()
         document["members"][1]["priority"] = 5
         document["settings"] = {
-            "getLastErrorModes": {"both": {"place": 2}}, "electionTimeoutMillis": 1500,
+            "getLastErrorModes": {"both": {"place": 2}},
+            "electionTimeoutMillis": 1500,
         }
         for number, place in enumerate(("here", "there", "there")):
             document["members"][number]["tags"] = {"place": place}

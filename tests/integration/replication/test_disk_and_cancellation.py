@@ -38,8 +38,14 @@ async def _send(receiver: snapshots.Snapshots, pinned: snapshot.Pinned, number: 
         await receiver.take("a", number, place, 0, data)
     position = pinned.position
     message = InstallSnapshot(
-        group="g", sender="a", to="b", term=1, index=position.index, index_term=position.term,
-        config_index=1, config={"members": [], "data": {}},
+        group="g",
+        sender="a",
+        to="b",
+        term=1,
+        index=position.index,
+        index_term=position.term,
+        config_index=1,
+        config={"members": [], "data": {}},
     )
     await receiver.end("a", number, to_fields(message))
 

@@ -21,7 +21,9 @@ SET_ID = ObjectId()
 
 def _config(version: int, members: int) -> Document:
     document: Document = {
-        "_id": "rs0", "version": version, "settings": {"replicaSetId": SET_ID},
+        "_id": "rs0",
+        "version": version,
+        "settings": {"replicaSetId": SET_ID},
         "members": [{"_id": number, "host": f"m{number}:1"} for number in range(members)],
         MEMBER_IDS: {str(number): f"id{number}" for number in range(members)},
     }
@@ -47,12 +49,19 @@ def test_a_peer_that_needs_old_lines_hears_of_each_configuration_in_them() -> No
         assert [index for index, _ in driver.core.configs] == [second], "not that of the manifest"
         lines = await engine.journal.read(0, engine.log_end, engine.log_end)
         message = Append(
-            group="g", sender="id0", to="id1", term=1, previous_index=0, previous_term=0,
-            last_index=engine.log_end, commit=engine.log_end,
+            group="g",
+            sender="id0",
+            to="id1",
+            term=1,
+            previous_index=0,
+            previous_term=0,
+            last_index=engine.log_end,
+            commit=engine.log_end,
         )
         told = with_configs(message, lines).configs
         assert [(index, len(fields["members"])) for index, fields in told] == [
-            (first, 1), (second, 2),
+            (first, 1),
+            (second, 2),
         ]
         assert with_configs(message, lines[-1:]).configs == ()
         await engine.close()

@@ -16,9 +16,7 @@ from psdb_shardsvr.replication.waiters import ReplicationWaiters
 from support.logs import ListLog
 
 
-def test_seed_18_a_snapshot_that_failed_is_ordered_again(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_seed_18_a_snapshot_that_failed_is_ordered_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The core ordered it anew at once, while the transfer that had failed was not forgotten."""
     monkeypatch.setattr(snapshots, "_PAUSE_SECONDS", 0.0)
 
@@ -73,9 +71,7 @@ def test_seed_18_who_waits_for_a_time_moves_the_log_of_the_store_that_is(
         async def progress() -> None:
             member.engine, replica_set.is_primary = engine("new", 2), True
 
-        replica_set: Any = SimpleNamespace(
-            member=member, is_primary=False, leader=None
-        )
+        replica_set: Any = SimpleNamespace(member=member, is_primary=False, leader=None)
         waiters = ReplicationWaiters(replica_set)
         monkeypatch.setattr(waiters, "progress", progress)
         request: Any = SimpleNamespace(op=SimpleNamespace(check=lambda: None))
@@ -87,7 +83,7 @@ def test_seed_18_who_waits_for_a_time_moves_the_log_of_the_store_that_is(
 
 @pytest.mark.parametrize("again", [False, True])
 def test_seed_182_a_snapshot_does_not_end_in_another_term_than_it_began(
-    monkeypatch: pytest.MonkeyPatch, *, again: bool,
+    monkeypatch: pytest.MonkeyPatch, *, again: bool
 ) -> None:
     """It stepped down while the last piece went out: the end named the sender as the new leader."""
 
@@ -100,7 +96,10 @@ def test_seed_182_a_snapshot_does_not_end_in_another_term_than_it_began(
             core.term, core.is_leader = 5, again
 
         pinned = SimpleNamespace(
-            line=b"{}", files=[], manifest={}, release=lambda: None,
+            line=b"{}",
+            files=[],
+            manifest={},
+            release=lambda: None,
             position=SimpleNamespace(index=1),
         )
 

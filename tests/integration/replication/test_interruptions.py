@@ -35,7 +35,8 @@ class Node:
         self.host = f"127.0.0.1:{port}"
         self.port = port
         options: dict[str, Any] = {
-            "replication": {"replSetName": "rs0"}, "net": {"bindIp": "127.0.0.1"},
+            "replication": {"replSetName": "rs0"},
+            "net": {"bindIp": "127.0.0.1"},
             "setParameter": {"enableTestCommands": "1"},
         }
         self.member = Member(real_world(), MEMBER_COMMANDS, options, str(folder))
@@ -85,9 +86,7 @@ async def begin(tmp_path: Path, count: int = 2) -> list[Node]:
     await until(lambda: len(driver.core.config.voters) == count)  # type: ignore[union-attr]
     await primary.done("t", {"create": "log", "capped": True, "size": 10_000})
     await primary.done("t", {"insert": "log", "documents": [{"_id": 0}]})
-    await primary.done(
-        "t", {"insert": "rows", "documents": [{"_id": n} for n in range(200)]}
-    )
+    await primary.done("t", {"insert": "rows", "documents": [{"_id": n} for n in range(200)]})
     return nodes
 
 
@@ -101,9 +100,7 @@ class Running:
     async def begin(self) -> None:
         node = self.node
         known = (await node.done("admin", {"hello": 1}))["topologyVersion"]
-        cursor = await node.done(
-            "t", {"find": "log", "tailable": True, "awaitData": True}
-        )
+        cursor = await node.done("t", {"find": "log", "tailable": True, "awaitData": True})
         for name, db, command in (
             ("hello", "admin",
              {"hello": 1, "topologyVersion": known, "maxAwaitTimeMS": LONG_MS}),

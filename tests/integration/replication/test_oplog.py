@@ -97,10 +97,14 @@ def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
 
 def test_a_tail_gives_each_entry_once(source: Client) -> None:
     things = source.tailed.things
-    tail = oplog(source).find(
-        {"ts": {"$gt": newest(source)}, "ns": "tailed.things"},
-        cursor_type=CursorType.TAILABLE_AWAIT,
-    ).max_await_time_ms(200)
+    tail = (
+        oplog(source)
+        .find(
+            {"ts": {"$gt": newest(source)}, "ns": "tailed.things"},
+            cursor_type=CursorType.TAILABLE_AWAIT,
+        )
+        .max_await_time_ms(200)
+    )
     seen: list[Any] = []
     for start in range(0, 50, 10):
         things.insert_many([{"_id": start + number} for number in range(10)])
@@ -136,10 +140,14 @@ def change(db: Db, seed: int, count: int, *, renames: bool = False) -> None:
                 things.insert_many([{"_id": f"{seed}-{number}-{at}"} for at in range(3)])
             case 4:
                 with db.client.start_session() as session:
-                    session.with_transaction(lambda one, number=number: (  # type: ignore[misc]
-                        db.others.insert_one({"_id": f"{seed}-{number}"}, session=one),
-                        things.update_one({"_id": "sum"}, {"$inc": {"n": 1}}, True, session=one),
-                    ))
+                    session.with_transaction(
+                        lambda one, number=number: (  # type: ignore[misc]
+                            db.others.insert_one({"_id": f"{seed}-{number}"}, session=one),
+                            things.update_one(
+                                {"_id": "sum"}, {"$inc": {"n": 1}}, True, session=one
+                            ),
+                        )
+                    )
             case 5 if number % 5 == 0:
                 db[f"new-{seed}-{number}"].insert_one({"_id": 1})
                 if renames:
@@ -171,9 +179,7 @@ def apply(entry: dict[str, Any], client: Client) -> None:
         client.admin.command(SON(applyOps=[plain]))
 
 
-def test_an_oplog_applied_elsewhere_makes_the_same_database(
-    source: Client, target: Client
-) -> None:
+def test_an_oplog_applied_elsewhere_makes_the_same_database(source: Client, target: Client) -> None:
     start = newest(source)
     db = source.replayed
     db.create_collection("things")

@@ -34,9 +34,7 @@ class Writers:
     def _write(self, number: int) -> None:
         while not self._stopping:
             try:
-                self.client.t.c.update_one(
-                    {"_id": number}, {"$inc": {"n": 1}}, upsert=True
-                )
+                self.client.t.c.update_one({"_id": number}, {"$inc": {"n": 1}}, upsert=True)
             except PyMongoError as error:
                 self.errors.append((error, error.__cause__))  # a failed retry shows the first
                 return
@@ -50,9 +48,12 @@ class Writers:
     def went_on(self, by: int = 5) -> None:
         """Wait until each has written some more."""
         before = list(self.done)
-        until(lambda: self.errors or all(
-            now >= then + by for now, then in zip(self.done, before, strict=True)
-        ))
+        until(
+            lambda: (
+                self.errors
+                or all(now >= then + by for now, then in zip(self.done, before, strict=True))
+            )
+        )
 
 
 def _by_signal(replicas: Replicas, primary: int) -> None:

@@ -24,8 +24,12 @@ from psdb_world.real import real_world
 from support.replication_kit import free_ports
 
 OPTIONS = StoreOptions(
-    segment_bytes=16 * 1024, oplog_bytes=0, checkpoint_log_bytes=64 * 1024, recent_bytes=4096,
-    cache_bytes=20_000, eager_documents=0,
+    segment_bytes=16 * 1024,
+    oplog_bytes=0,
+    checkpoint_log_bytes=64 * 1024,
+    recent_bytes=4096,
+    cache_bytes=20_000,
+    eager_documents=0,
 )
 WAIT_SECONDS_MAX = 30.0
 
@@ -96,9 +100,7 @@ def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Pat
         for node in nodes:
             await node.start()
         rows = [{"_id": number, "host": node.host} for number, node in enumerate(nodes)]
-        await nodes[0].client.admin.command(
-            "replSetInitiate", {"_id": "rs0", "members": rows}
-        )
+        await nodes[0].client.admin.command("replSetInitiate", {"_id": "rs0", "members": rows})
         await _until(lambda: _is_primary(nodes[0]))
         await _write(nodes[0], 0, 100)
         await nodes[0].client.t.c.create_index("pad")
@@ -204,7 +206,8 @@ def test_bringing_a_member_back_takes_the_loop_in_small_bites(
     assert Settings().append_bytes <= 4 * 2**20
     monkeypatch.setattr(snapshots, "PIECE_BYTES", bite)
     monkeypatch.setattr(
-        driver, "settings_of",
+        driver,
+        "settings_of",
         lambda config: msgspec.structs.replace(settings_of(config), append_bytes=bite),
     )
     monkeypatch.setattr(replica_set_module, "settings_of", driver.settings_of)

@@ -183,10 +183,12 @@ def test_a_session_reads_its_own_writes_on_secondaries(replicas: Replicas) -> No
             client.t.causal.insert_one({"_id": number}, session=session)
             assert client.t.causal.find_one({"_id": number}, session=session) is not None
         session.advance_operation_time(_ahead(session.operation_time))
-        session.advance_cluster_time({
-            "clusterTime": _ahead(session.operation_time),
-            "signature": {"hash": b"\0" * 20, "keyId": 0},
-        })
+        session.advance_cluster_time(
+            {
+                "clusterTime": _ahead(session.operation_time),
+                "signature": {"hash": b"\0" * 20, "keyId": 0},
+            }
+        )
         assert client.t.causal.count_documents({}, session=session) == 50
 
 
@@ -204,8 +206,12 @@ def test_reads_at_majority_and_linearizable(replicas: Replicas) -> None:
         assert len(list(found)) == 300
     with pytest.raises(NotPrimaryError) as caught:
         replicas.direct(_secondary(replicas)).t.command(
-            {"find": "levels", "filter": {}, "readConcern": {"level": "linearizable"},
-             "$readPreference": {"mode": "secondary"}}
+            {
+                "find": "levels",
+                "filter": {},
+                "readConcern": {"level": "linearizable"},
+                "$readPreference": {"mode": "secondary"},
+            }
         )
     assert caught.value.details["code"] == 10107  # type: ignore[index]
 
@@ -226,14 +232,18 @@ def test_what_is_not_replicated_is_not_acknowledged_and_not_read(replicas: Repli
     try:
         for w in (2, 3, "majority"):
             with pytest.raises(WTimeoutError) as caught:
-                collection.with_options(
-                    write_concern=WriteConcern(w, wtimeout=100)
-                ).insert_one({"w": w})
+                collection.with_options(write_concern=WriteConcern(w, wtimeout=100)).insert_one(
+                    {"w": w}
+                )
             assert caught.value.code == 64
         for other in others:
             found = other.t.command(
-                {"find": "held", "readConcern": {"level": "majority"}, "maxTimeMS": 5000,
-                 "$readPreference": {"mode": "secondary"}}
+                {
+                    "find": "held",
+                    "readConcern": {"level": "majority"},
+                    "maxTimeMS": 5000,
+                    "$readPreference": {"mode": "secondary"},
+                }
             )
             assert [row["_id"] for row in found["cursor"]["firstBatch"]] == ["before"]
     finally:
@@ -244,9 +254,9 @@ def test_what_is_not_replicated_is_not_acknowledged_and_not_read(replicas: Repli
     try:
         collection.insert_one({"_id": "committed"})
         with pytest.raises(WTimeoutError):
-            collection.with_options(
-                write_concern=WriteConcern(3, wtimeout=100)
-            ).insert_one({"_id": "not applied"})
+            collection.with_options(write_concern=WriteConcern(3, wtimeout=100)).insert_one(
+                {"_id": "not applied"}
+            )
     finally:
         hold("rsSyncApplyStop", "off")
     everywhere.insert_one({"_id": "last"})
@@ -307,10 +317,13 @@ def test_a_primary_reads_at_majority_from_its_commit_point_at_once(replicas: Rep
         written = read({"ping": 1}, "local")["operationTime"]
         assert rest["operationTime"] < written
         with pytest.raises(ExecutionTimeout):
-            db.command({
-                "find": "rows", "maxTimeMS": 50,
-                "readConcern": {"level": "majority", "afterClusterTime": written},
-            })
+            db.command(
+                {
+                    "find": "rows",
+                    "maxTimeMS": 50,
+                    "readConcern": {"level": "majority", "afterClusterTime": written},
+                }
+            )
     finally:
         for other in others:
             other.admin.command("configureFailPoint", "stopReplProducer", mode="off")
@@ -352,7 +365,8 @@ def test_retryable_statements_have_their_effect_once(replicas: Replicas) -> None
     client = replicas.client()
     client.t.counters.insert_one({"_id": 1, "n": 0})
     command = {
-        "update": "counters", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}],
+        "update": "counters",
+        "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}],
         "txnNumber": Int64(1000),
     }
     with client.start_session() as session:
@@ -370,9 +384,7 @@ def test_hello_waits_for_a_change(replicas: Replicas) -> None:
     admin = replicas.direct(primary).admin
     known = admin.command("hello")["topologyVersion"]
     with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(
-            admin.command, "hello", topologyVersion=known, maxAwaitTimeMS=20_000
-        )
+        waiting = pool.submit(admin.command, "hello", topologyVersion=known, maxAwaitTimeMS=20_000)
         replicas.direct(primary).admin.command("replSetStepDown", 5, secondaryCatchUpPeriodSecs=4)
         reply = waiting.result(15)
     assert reply["topologyVersion"]["counter"] > known["counter"]

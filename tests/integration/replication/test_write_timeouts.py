@@ -55,9 +55,7 @@ WAITING: list[Case] = [
 async def _prepare(primary: Node) -> None:
     for db, name in (("t", "gone"), ("t", "old"), ("gone", "c")):
         await primary.done(db, {"create": name})
-    await primary.done(
-        "t", {"createIndexes": "log", "indexes": [{"key": {"v": 1}, "name": "v"}]}
-    )
+    await primary.done("t", {"createIndexes": "log", "indexes": [{"key": {"v": 1}, "name": "v"}]})
 
 
 async def _timed_out(node: Node, case: Case) -> None:

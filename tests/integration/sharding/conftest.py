@@ -23,15 +23,16 @@ class Sharded:
         self._log = log.open("w")
         self._process = subprocess.Popen(
             [sys.executable, str(HERE / "serve_local.py"), str(dbpath), str(shards), str(routers)],
-            cwd=HERE.parents[1], stdout=subprocess.PIPE, stderr=self._log, text=True,
+            cwd=HERE.parents[1],
+            stdout=subprocess.PIPE,
+            stderr=self._log,
+            text=True,
         )
         LOGS.watch(log, lambda: self._process.poll() is None)
         assert self._process.stdout is not None
         self.ports = [int(port) for port in self._process.stdout.readline().split()]
         assert self.ports, log.read_text()[-3000:]
-        self.clients = [
-            pymongo.MongoClient(f"mongodb://127.0.0.1:{port}/") for port in self.ports
-        ]
+        self.clients = [pymongo.MongoClient(f"mongodb://127.0.0.1:{port}/") for port in self.ports]
         self.client = self.clients[0]
 
     def close(self) -> None:

@@ -15,13 +15,18 @@ from psdb_shardsvr.sharding.ownership import Ownership
 
 SHARDS = ("s0", "s1", "s2")
 ROW = {
-    "_id": "a.b", "key": {"k": 1}, "lastmodEpoch": ObjectId(), "timestamp": Timestamp(9, 9),
-    "uuid": b"", "unique": False,
+    "_id": "a.b",
+    "key": {"k": 1},
+    "lastmodEpoch": ObjectId(),
+    "timestamp": Timestamp(9, 9),
+    "uuid": b"",
+    "unique": False,
 }
 key = KeyPattern(ROW["key"]).bound_key
 steps = st.lists(
     st.tuples(
-        st.sampled_from(["split", "merge", "move", "look"]), st.integers(0, 30),
+        st.sampled_from(["split", "merge", "move", "look"]),
+        st.integers(0, 30),
         st.sampled_from(SHARDS),
     ),
     max_size=40,
@@ -33,8 +38,12 @@ class Chunks:
 
     def __init__(self) -> None:
         self.rows = [
-            {"min": {"k": MinKey()}, "max": {"k": MaxKey()}, "shard": "s0",
-             "lastmod": Timestamp(1, 0)},
+            {
+                "min": {"k": MinKey()},
+                "max": {"k": MaxKey()},
+                "shard": "s0",
+                "lastmod": Timestamp(1, 0),
+            }
         ]
 
     @property
@@ -81,14 +90,20 @@ class Chunks:
 
     def owned_since(self, shard: str, version: Timestamp) -> dict[str, Any]:
         mine = [row for row in self.rows if row["shard"] == shard]
-        return {**self._head(mine), "changed": [
-            {"min": row["min"], "max": row["max"], "owned": row["shard"] == shard}
-            for row in self.rows if row["lastmod"] >= version
-        ]}
+        return {
+            **self._head(mine),
+            "changed": [
+                {"min": row["min"], "max": row["max"], "owned": row["shard"] == shard}
+                for row in self.rows
+                if row["lastmod"] >= version
+            ],
+        }
 
     def _head(self, mine: list[Any]) -> dict[str, Any]:
         return {
-            **ROW, "epoch": ROW["lastmodEpoch"], "collectionVersion": self.version,
+            **ROW,
+            "epoch": ROW["lastmodEpoch"],
+            "collectionVersion": self.version,
             "version": max((row["lastmod"] for row in mine), default=Timestamp(0, 0)),
         }
 

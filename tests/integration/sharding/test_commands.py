@@ -88,9 +88,9 @@ def test_shard_collection_errors(db: Any) -> None:
 
 def test_an_error_passed_on_tells_the_time_once(sharded: Any, db: Any) -> None:
     raw = RawClient(("127.0.0.1", sharded.ports[0]))
-    body = raw.reply_to({
-        "moveChunk": f"{db.name}.c", "find": {"a": 1}, "to": "shard0", "$db": "admin",
-    })
+    body = raw.reply_to(
+        {"moveChunk": f"{db.name}.c", "find": {"a": 1}, "to": "shard0", "$db": "admin"}
+    )
     assert bson.decode(body)["code"] == 118
     assert [body.count(name) for name in (b"$clusterTime\0", b"operationTime\0")] == [1, 1]
 
@@ -129,7 +129,12 @@ def test_hashed_is_spread_at_once(db: Any) -> None:
     client, ns = db.client, f"{db.name}.h"
     client.admin.command("shardCollection", ns, key={"_id": "hashed"}, numInitialChunks=6)
     assert sorted(c["shard"] for c in chunks_of(client, ns)) == [
-        "shard0", "shard0", "shard1", "shard1", "shard2", "shard2"
+        "shard0",
+        "shard0",
+        "shard1",
+        "shard1",
+        "shard2",
+        "shard2",
     ]
     db.h.insert_many([{"_id": n} for n in range(60)])
     for n in range(60):
@@ -205,9 +210,7 @@ def test_zones(db: Any) -> None:
     refused(client, 177, "updateZoneKeyRange", ns, min={"k": 0}, max={"k": 10}, zone="EU")
     client.admin.command("addShardToZone", "shard1", zone="EU")
     client.admin.command("updateZoneKeyRange", ns, min={"k": 0}, max={"k": 10}, zone="EU")
-    refused(
-        client, 178, "updateZoneKeyRange", ns, min={"k": 5}, max={"k": 20}, zone="EU"
-    )
+    refused(client, 178, "updateZoneKeyRange", ns, min={"k": 5}, max={"k": 20}, zone="EU")
     client.admin.command("shardCollection", ns, key={"k": 1})
     inside = [c for c in chunks_of(client, ns) if c["min"] == {"k": 0}]
     assert [c["shard"] for c in inside] == ["shard1"]
@@ -328,7 +331,11 @@ def test_options_that_are_honoured(db: Any) -> None:
     refused(client, 6373200, "shardCollection", ns, key={"k": 1}, implicitlyCreateIndex=False)
     db.c.create_index("k")
     client.admin.command(
-        "shardCollection", ns, key={"k": 1}, unique=True, implicitlyCreateIndex=False,
+        "shardCollection",
+        ns,
+        key={"k": 1},
+        unique=True,
+        implicitlyCreateIndex=False,
         enforceUniquenessCheck=False,
     )
     client.admin.command("configureCollectionBalancing", ns, enableBalancing=False)
@@ -396,7 +403,8 @@ def test_a_bulk_write_over_databases_of_several_shards(client: Any, db: Any) -> 
         first, second = (f"{name}.x" for name in names)
         done = client.bulk_write(
             [
-                InsertOne({"_id": 1}, namespace=first), InsertOne({"_id": 1}, namespace=second),
+                InsertOne({"_id": 1}, namespace=first),
+                InsertOne({"_id": 1}, namespace=second),
                 *(InsertOne({"_id": n}, namespace=f"{db.name}.s") for n in range(6)),
                 UpdateOne({"_id": 1}, {"$set": {"z": 1}}, namespace=second),
                 DeleteOne({"_id": 1}, namespace=first),
@@ -430,7 +438,8 @@ def test_options_of_the_manual(db: Any) -> None:
     assert db.command("dataSize", ns, min={"k": 2}, max={"k": 5})["numObjects"] == 3
     assert db.command("dataSize", ns, estimate=True)["estimate"] is True
     for code, more in (
-        (2, {"min": {"k": 1}}), (2, {"keyPattern": {"j": 1}, "min": {"j": 1}, "max": {"j": 2}}),
+        (2, {"min": {"k": 1}}),
+        (2, {"keyPattern": {"j": 1}, "min": {"j": 1}, "max": {"j": 2}}),
         (96, {"min": {"j": 1}, "max": {"j": 2}}),
     ):
         with pytest.raises(OperationFailure) as caught:
@@ -447,7 +456,8 @@ def test_options_of_the_manual(db: Any) -> None:
         client.admin.command("updateZoneKeyRange", ns, min={"k": 2}, max={"k": 1}, zone="z")
     db.c.create_index([("k", 1), ("j", 1)])
     client.admin.command(
-        "refineCollectionShardKey", ns, key={"k": 1, "j": 1}, enforceUniquenessCheck=False)
+        "refineCollectionShardKey", ns, key={"k": 1, "j": 1}, enforceUniquenessCheck=False
+    )
     assert db.c.count_documents({"k": {"$gte": 0}}) == 10
 
 

@@ -72,20 +72,27 @@ async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> d
     monkeypatch.setattr(Record, "document", document)
     find = {"find": "b", "filter": {"k": 7}}
     await meter.run("admin", {"balancerStop": 1})
-    await meter.run("admin", {
-        "shardCollection": NS, "key": {"k": "hashed"}, "numInitialChunks": chunks,
-    })
+    await meter.run(
+        "admin", {"shardCollection": NS, "key": {"k": "hashed"}, "numInitialChunks": chunks}
+    )
     await meter.run("a", find)
     found = {"find": await meter.run("a", find)}
-    last = (await meter.router.command("config", {
-        "find": "chunks", "filter": {}, "sort": {"min": -1}, "limit": 1,
-    }))["cursor"]["firstBatch"][0]
+    last = (
+        await meter.router.command(
+            "config", {"find": "chunks", "filter": {}, "sort": {"min": -1}, "limit": 1}
+        )
+    )["cursor"]["firstBatch"][0]
     middle = {"k": Int64(2**63 - 2**49)}
     found["split"] = await meter.run("admin", {"split": NS, "middle": middle})
-    found["move"] = await meter.run("admin", {
-        "moveRange": NS, "toShard": {"shard0": "shard1", "shard1": "shard0"}[last["shard"]],
-        "min": middle, "max": last["max"],
-    })
+    found["move"] = await meter.run(
+        "admin",
+        {
+            "moveRange": NS,
+            "toShard": {"shard0": "shard1", "shard1": "shard0"}[last["shard"]],
+            "min": middle,
+            "max": last["max"],
+        },
+    )
     everything = {"find": "b", "filter": {}}
     found["refresh"] = await meter.run("a", everything)
     cluster.router.routing.forget_collection(NS)

@@ -49,24 +49,31 @@ BEFORE = {n: n for n in range(-3, 3)}
 MOVES: dict[str, Callable[[Any, ClientSession | None], Any]] = {
     "by-its-key": lambda c, s: c.update_one({"n": -2}, SET, session=s).modified_count == 1,
     "by-another-field": lambda c, s: c.update_one({"_id": -2}, SET, session=s).modified_count == 1,
-    "replaced": lambda c, s: c.replace_one(
-        {"n": -2}, {"n": 7, "v": 1}, session=s
-    ).modified_count == 1,
-    "by-a-pipeline": lambda c, s: c.update_one(
-        {"n": -2}, [{"$set": {"n": {"$add": ["$n", 9]}}}], session=s
-    ).modified_count == 1,
-    "returned-as-it-was": lambda c, s: c.find_one_and_update(
-        {"n": -2}, SET, session=s
-    ) == {"_id": -2, "n": -2, "v": 1},
-    "returned-as-it-became": lambda c, s: c.find_one_and_update(
-        {"_id": -2}, SET, {"n": 1}, session=s, return_document=ReturnDocument.AFTER
-    ) == {"_id": -2, "n": 7},
-    "by-sort": lambda c, s: c.find_one_and_update(
-        {"n": {"$gt": -3}}, SET, sort=[("_id", 1)], session=s
-    )["_id"] == -2,
-    "in-a-bulkWrite": lambda c, s: c.database.client.bulk_write([
-        pymongo.UpdateOne({"n": -2}, SET, namespace=c.full_name),
-    ], session=s).modified_count == 1,
+    "replaced": lambda c, s: (
+        c.replace_one({"n": -2}, {"n": 7, "v": 1}, session=s).modified_count == 1
+    ),
+    "by-a-pipeline": lambda c, s: (
+        c.update_one({"n": -2}, [{"$set": {"n": {"$add": ["$n", 9]}}}], session=s).modified_count
+        == 1
+    ),
+    "returned-as-it-was": lambda c, s: (
+        c.find_one_and_update({"n": -2}, SET, session=s) == {"_id": -2, "n": -2, "v": 1}
+    ),
+    "returned-as-it-became": lambda c, s: (
+        c.find_one_and_update(
+            {"_id": -2}, SET, {"n": 1}, session=s, return_document=ReturnDocument.AFTER
+        )
+        == {"_id": -2, "n": 7}
+    ),
+    "by-sort": lambda c, s: (
+        c.find_one_and_update({"n": {"$gt": -3}}, SET, sort=[("_id", 1)], session=s)["_id"] == -2
+    ),
+    "in-a-bulkWrite": lambda c, s: (
+        c.database.client.bulk_write(
+            [pymongo.UpdateOne({"n": -2}, SET, namespace=c.full_name)], session=s
+        ).modified_count
+        == 1
+    ),
 }
 
 
@@ -115,8 +122,10 @@ def test_one_that_is_sent_again(things: Any) -> None:
     """It is a transaction by then, whose answer nobody keeps."""
     with things.database.client.start_session() as session:
         command = {
-            "update": "things", "updates": [{"q": {"n": -2}, "u": {**SET, "$inc": {"v": 1}}}],
-            "lsid": session.session_id, "txnNumber": Int64(1),
+            "update": "things",
+            "updates": [{"q": {"n": -2}, "u": {**SET, "$inc": {"v": 1}}}],
+            "lsid": session.session_id,
+            "txnNumber": Int64(1),
         }
         assert things.database.command(command)["nModified"] == 1
         with pytest.raises(OperationFailure, match="converted into a transaction") as again:
@@ -147,12 +156,14 @@ def test_one_that_meets_a_transaction(things: Any) -> None:
 
 WRITES: dict[str, tuple[Callable[[Any, ClientSession], Any], dict[Any, Any]]] = {
     "updateOne": (
-        lambda c, s: c.update_one({"_id": 1}, {"$set": {"v": 2}}, session=s).modified_count, BEFORE,
+        lambda c, s: c.update_one({"_id": 1}, {"$set": {"v": 2}}, session=s).modified_count,
+        BEFORE,
     ),
     "updateOne-with-upsert": (
-        lambda c, s: c.update_one(
-            {"_id": 9}, {"$set": {"n": -9}}, upsert=True, session=s
-        ).upserted_id, {**BEFORE, 9: -9},
+        lambda c, s: (
+            c.update_one({"_id": 9}, {"$set": {"n": -9}}, upsert=True, session=s).upserted_id
+        ),
+        {**BEFORE, 9: -9},
     ),
     "deleteOne": (
         lambda c, s: c.delete_one({"_id": 1}, session=s).deleted_count,
@@ -164,9 +175,13 @@ WRITES: dict[str, tuple[Callable[[Any, ClientSession], Any], dict[Any, Any]]] = 
     ),
     "findAndModify-with-upsert": (
         lambda c, s: c.find_one_and_update(
-            {"_id": 9}, {"$set": {"n": 9}}, upsert=True, session=s,
+            {"_id": 9},
+            {"$set": {"n": 9}},
+            upsert=True,
+            session=s,
             return_document=ReturnDocument.AFTER,
-        ), {**BEFORE, 9: 9},
+        ),
+        {**BEFORE, 9: 9},
     ),
 }
 

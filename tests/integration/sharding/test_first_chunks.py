@@ -92,9 +92,7 @@ def test_hash_first_within_a_zone(db: Any, zones: Any) -> None:
     assert shard(db, HASHED_FIRST, presplitHashedZones=True) == (0, 2, 2)
     db.c.drop()
     zones({"Z": ["shard0"]}, [("Z", *WHOLE)])
-    assert shard(
-        db, HASHED_FIRST, presplitHashedZones=True, numInitialChunks=100
-    ) == (34, 34, 34)
+    assert shard(db, HASHED_FIRST, presplitHashedZones=True, numInitialChunks=100) == (34, 34, 34)
 
 
 def test_hash_first_needs_one_whole_zone(db: Any, zones: Any) -> None:
@@ -104,10 +102,18 @@ def test_hash_first_needs_one_whole_zone(db: Any, zones: Any) -> None:
 
 
 def two_zones(zones: Any, first: list[str], second: list[str]) -> None:
-    zones({"Y": first, "Z": second}, [
-        (zone, {"a": low, "h": LOW, "b": LOW}, {"a": high, "h": LOW, "b": LOW})
-        for zone, low, high in (("Y", "A", "B"), ("Z", "C", "D"), ("Y", "a", "b"), ("Z", "c", "d"))
-    ])
+    zones(
+        {"Y": first, "Z": second},
+        [
+            (zone, {"a": low, "h": LOW, "b": LOW}, {"a": high, "h": LOW, "b": LOW})
+            for zone, low, high in (
+                ("Y", "A", "B"),
+                ("Z", "C", "D"),
+                ("Y", "a", "b"),
+                ("Z", "c", "d"),
+            )
+        ],
+    )
 
 
 def test_hash_later_within_zones(db: Any, zones: Any) -> None:
@@ -130,13 +136,16 @@ def test_hash_later_by_default(db: Any, zones: Any) -> None:
     assert shard(db, HASHED_SECOND, presplitHashedZones=True) == (6, 2, 1)
 
 
-@pytest.mark.parametrize(("low", "high", "code"), [
-    ({"a": 1, "h": LOW, "b": LOW}, {"a": 1, "h": HIGH, "b": LOW}, 31390),
-    ({"a": 1, "h": Int64(5), "b": LOW}, {"a": 2, "h": LOW, "b": LOW}, 31391),
-    ({"a": 1, "h": LOW, "b": 7}, {"a": 2, "h": LOW, "b": LOW}, 31391),
-    ({"a": 1, "h": 5, "b": LOW}, {"a": 2, "h": LOW, "b": LOW}, 72),
-    ({"a": 1, "h": LOW}, {"a": 2, "h": LOW}, 72),
-])
+@pytest.mark.parametrize(
+    ("low", "high", "code"),
+    [
+        ({"a": 1, "h": LOW, "b": LOW}, {"a": 1, "h": HIGH, "b": LOW}, 31390),
+        ({"a": 1, "h": Int64(5), "b": LOW}, {"a": 2, "h": LOW, "b": LOW}, 31391),
+        ({"a": 1, "h": LOW, "b": 7}, {"a": 2, "h": LOW, "b": LOW}, 31391),
+        ({"a": 1, "h": 5, "b": LOW}, {"a": 2, "h": LOW, "b": LOW}, 72),
+        ({"a": 1, "h": LOW}, {"a": 2, "h": LOW}, 72),
+    ],
+)
 def test_zones_that_do_not_fit(db: Any, zones: Any, low: Any, high: Any, code: int) -> None:
     zones({"Z": ["shard0"]}, [("Z", low, high)])
     refused(db, code, HASHED_SECOND, presplitHashedZones=True)

@@ -17,9 +17,16 @@ def places(db: Any) -> Any:
     db.client.admin.command("enableSharding", db.name)
     db.client.admin.command("shardCollection", f"{db.name}.p", key={"_id": "hashed"})
     chance = random.Random(1)
-    db.p.insert_many([
-        {"_id": n, "loc": [chance.uniform(-10, 10), chance.uniform(-10, 10)],
-         "t": chance.choice(["red fox", "red red", "hen"])} for n in range(120)])
+    db.p.insert_many(
+        [
+            {
+                "_id": n,
+                "loc": [chance.uniform(-10, 10), chance.uniform(-10, 10)],
+                "t": chance.choice(["red fox", "red red", "hen"]),
+            }
+            for n in range(120)
+        ]
+    )
     db.p.create_index([("loc", GEOSPHERE)])
     db.p.create_index([("t", TEXT)])
     return db.p
@@ -48,9 +55,13 @@ def test_scores_come_from_the_shards(places: Any) -> None:
     assert sorted(d["s"] for d in by_id)[::-1] == expected
     whole = list(places.find(RED).sort(list(SCORE.items())).limit(3))
     assert [sorted(d) for d in whole] == [["_id", "loc", "t"]] * 3
-    piped = places.aggregate([
-        {"$match": RED}, {"$sort": SCORE}, {"$project": {"s": {"$meta": "textScore"}}}])
+    piped = places.aggregate(
+        [{"$match": RED}, {"$sort": SCORE}, {"$project": {"s": {"$meta": "textScore"}}}]
+    )
     assert [d["s"] for d in piped] == expected
-    grouped = list(places.aggregate([
-        {"$match": RED}, {"$group": {"_id": None, "best": {"$max": {"$meta": "textScore"}}}}]))
+    grouped = list(
+        places.aggregate(
+            [{"$match": RED}, {"$group": {"_id": None, "best": {"$max": {"$meta": "textScore"}}}}]
+        )
+    )
     assert grouped == [{"_id": None, "best": 1.5}]

@@ -12,14 +12,20 @@ from bson.int64 import Int64
 
 from support.servers import RawClient
 
-LONG = {"$reduce": {
-    "input": {"$range": [0, 600]}, "initialValue": 0, "in": {"$add": ["$$value", "$$this"]},
-}}
+LONG = {
+    "$reduce": {
+        "input": {"$range": [0, 600]},
+        "initialValue": 0,
+        "in": {"$add": ["$$value", "$$this"]},
+    }
+}
 NEVER = {"$expr": {"$lt": [LONG, 0]}}
 WORK: dict[str, dict[str, Any]] = {
     "find": {"find": "c", "filter": NEVER},
     "group": {
-        "aggregate": "c", "pipeline": [{"$match": NEVER}, {"$group": {"_id": "$x"}}], "cursor": {},
+        "aggregate": "c",
+        "pipeline": [{"$match": NEVER}, {"$group": {"_id": "$x"}}],
+        "cursor": {},
     },
     "update": {"update": "c", "updates": [{"q": NEVER, "u": {"$set": {"y": 1}}, "multi": True}]},
     "delete": {"delete": "c", "deletes": [{"q": NEVER, "limit": 0}]},
@@ -27,9 +33,11 @@ WORK: dict[str, dict[str, Any]] = {
 CURSORS: dict[str, dict[str, Any]] = {
     "find": {"find": "c", "filter": NEVER, "batchSize": 0},
     "group": {
-        "aggregate": "c", "cursor": {"batchSize": 0},
+        "aggregate": "c",
+        "cursor": {"batchSize": 0},
         "pipeline": [
-            {"$group": {"_id": "$_id"}}, *({"$addFields": {f"f{i}": LONG}} for i in range(8)),
+            {"$group": {"_id": "$_id"}},
+            *({"$addFields": {f"f{i}": LONG}} for i in range(8)),
             {"$match": {"f7": -1}},
         ],
     },

@@ -62,8 +62,7 @@ def test_the_key_of_the_filter_is_another(c: Any) -> None:
     c.update_one({"k": 5, "x": 1}, [{"$set": {"k": 15}}], upsert=True)
     assert list(c.find({"k": 15}, {"_id": 0})) == [{"k": 15, "x": 1}]
     found = c.find_one_and_update(
-        {"k": 5, "x": 2}, [{"$set": {"k": 16}}], upsert=True,
-        return_document=ReturnDocument.AFTER,
+        {"k": 5, "x": 2}, [{"$set": {"k": 16}}], upsert=True, return_document=ReturnDocument.AFTER
     )
     assert (found["k"], found["x"]) == (16, 2)
 
@@ -71,42 +70,55 @@ def test_the_key_of_the_filter_is_another(c: Any) -> None:
 def test_find_and_modify(c: Any) -> None:
     assert c.find_one_and_update({"x": 1}, {"$set": {"k": 15}}, upsert=True) is None
     found = c.find_one_and_update(
-        {"x": 2}, {"$inc": {"k": 3}}, {"_id": 0, "k": 1}, upsert=True,
+        {"x": 2},
+        {"$inc": {"k": 3}},
+        {"_id": 0, "k": 1},
+        upsert=True,
         return_document=ReturnDocument.AFTER,
     )
     assert found == {"k": 3}
     again = c.find_one_and_replace({"x": 2}, {"k": 3, "w": 1}, upsert=True)
     assert again["x"] == 2
-    reply = c.database.command({
-        "findAndModify": "c", "query": {"x": 9}, "update": {"$set": {"k": 30}}, "upsert": True,
-    })
+    reply = c.database.command(
+        {"findAndModify": "c", "query": {"x": 9}, "update": {"$set": {"k": 30}}, "upsert": True}
+    )
     assert reply["lastErrorObject"]["updatedExisting"] is False
     assert reply["value"] is None
     assert c.count_documents({}) == 3
     with pytest.raises(OperationFailure) as caught:
-        c.database.command({
-            "findAndModify": "c", "query": {"x": 9}, "remove": True, "upsert": True,
-        })
+        c.database.command(
+            {"findAndModify": "c", "query": {"x": 9}, "remove": True, "upsert": True}
+        )
     assert caught.value.code == 9
     with pytest.raises(OperationFailure) as caught:
-        c.database.command({
-            "findAndModify": "c", "query": {"x": 77}, "update": {"$set": {"k": 30}},
-            "upsert": True, "unknown": 1,
-        })
+        c.database.command(
+            {
+                "findAndModify": "c",
+                "query": {"x": 77},
+                "update": {"$set": {"k": 30}},
+                "upsert": True,
+                "unknown": 1,
+            }
+        )
     assert caught.value.code == 40415
 
 
 def test_batches_and_bulk_writes(c: Any) -> None:
-    done = c.bulk_write([
-        UpdateOne({"x": 1}, {"$set": {"k": 1}}, upsert=True),
-        UpdateOne({"x": 2}, {"$set": {"k": 20}}, upsert=True),
-        UpdateOne({"x": 1}, {"$inc": {"n": 1}}, upsert=True),
-        UpdateOne({"k": 7}, {"$set": {"x": 3}}, upsert=True),
-    ])
+    done = c.bulk_write(
+        [
+            UpdateOne({"x": 1}, {"$set": {"k": 1}}, upsert=True),
+            UpdateOne({"x": 2}, {"$set": {"k": 20}}, upsert=True),
+            UpdateOne({"x": 1}, {"$inc": {"n": 1}}, upsert=True),
+            UpdateOne({"k": 7}, {"$set": {"x": 3}}, upsert=True),
+        ]
+    )
     assert (done.upserted_count, done.matched_count) == (3, 1)
     assert sorted(done.upserted_ids) == [0, 1, 3]
     rows = c.database.client.admin.command(
-        "bulkWrite", 1, nsInfo=[{"ns": c.full_name}], ops=[
+        "bulkWrite",
+        1,
+        nsInfo=[{"ns": c.full_name}],
+        ops=[
             {"update": 0, "filter": {"x": 8}, "updateMods": {"$set": {"k": 40}}, "upsert": True},
             {"update": 0, "filter": {"x": 8}, "updateMods": {"$set": {"n": 1}}, "upsert": True},
         ],
@@ -118,7 +130,9 @@ def test_batches_and_bulk_writes(c: Any) -> None:
 def test_a_statement_that_is_sent_again_is_done_once(c: Any) -> None:
     with c.database.client.start_session() as session:
         command = {
-            "update": "c", "lsid": session.session_id, "txnNumber": Int64(7),
+            "update": "c",
+            "lsid": session.session_id,
+            "txnNumber": Int64(7),
             "updates": [{"q": {"x": 1}, "u": {"$inc": {"k": 1, "n": 1}}, "upsert": True}],
         }
         first, second = (c.database.command(command) for _ in range(2))
@@ -127,14 +141,17 @@ def test_a_statement_that_is_sent_again_is_done_once(c: Any) -> None:
         c.database.client.admin.command("moveChunk", c.full_name, find={"k": 1}, to="shard2")
         assert c.database.command(command)["upserted"] == first["upserted"]
         modify = {
-            "findAndModify": "c", "lsid": session.session_id, "txnNumber": Int64(8),
-            "query": {"x": 2}, "update": {"$inc": {"k": 50}}, "upsert": True, "new": True,
+            "findAndModify": "c",
+            "lsid": session.session_id,
+            "txnNumber": Int64(8),
+            "query": {"x": 2},
+            "update": {"$inc": {"k": 50}},
+            "upsert": True,
+            "new": True,
         }
         first, second = (c.database.command(modify) for _ in range(2))
         assert first["value"] == second["value"]
     assert c.count_documents({}) == 2
-
-
 
 
 async def overtaken(dbpath: Path, monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
@@ -145,17 +162,20 @@ async def overtaken(dbpath: Path, monkeypatch: pytest.MonkeyPatch) -> list[dict[
     numbers = count(5000)
     router = LocalShard(cluster.router.handle, lambda: next(numbers))
     for command in (
-        {"balancerStop": 1}, {"shardCollection": "a.c", "key": {"k": 1}},
+        {"balancerStop": 1},
+        {"shardCollection": "a.c", "key": {"k": 1}},
         {"split": "a.c", "middle": {"k": 10}},
         {"moveChunk": "a.c", "find": {"k": 20}, "to": "shard1"},
         {"moveChunk": "a.c", "find": {"k": 0}, "to": "shard0"},
     ):
         await router.command("admin", command)
     statement = {
-        "update": "c", "lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1),
-        "updates": [{
-            "q": {"x": 1}, "u": {"$inc": {"n": 1}, "$setOnInsert": {"k": 15}}, "upsert": True,
-        }],
+        "update": "c",
+        "lsid": {"id": Binary(bytes(16), 4)},
+        "txnNumber": Int64(1),
+        "updates": [
+            {"q": {"x": 1}, "u": {"$inc": {"n": 1}, "$setOnInsert": {"k": 15}}, "upsert": True}
+        ],
     }
     looked, go_on = asyncio.Event(), asyncio.Event()
     look = Look.one
@@ -190,7 +210,10 @@ def test_an_attempt_that_was_overtaken_has_no_effect(
 
 def test_supplied_documents(c: Any) -> None:
     statement = {
-        "q": {"x": 1}, "u": [{"$set": {"y": "$$new.y"}}], "upsert": True, "upsertSupplied": True,
+        "q": {"x": 1},
+        "u": [{"$set": {"y": "$$new.y"}}],
+        "upsert": True,
+        "upsertSupplied": True,
         "c": {"new": {"k": 15, "y": 2}},
     }
     for upserted in (True, False):

@@ -145,8 +145,7 @@ def _move_and_kill(cluster: Cluster) -> None:
 def _check_rest(cluster: Cluster) -> None:
     """After a while each document is on exactly one shard, and the catalog is whole."""
     direct = [
-        pymongo.MongoClient(server.uri, directConnection=True)
-        for server in cluster.shards.values()
+        pymongo.MongoClient(server.uri, directConnection=True) for server in cluster.shards.values()
     ]
     try:
         wait(40, lambda: sum(c.test.counters.count_documents({}) for c in direct) == DOCUMENTS)

@@ -18,31 +18,58 @@ from pymongo.errors import PyMongoError
 from e2e.cluster.up import wait_until
 
 QUERIES: list[dict[str, Any]] = [
-    {}, {"k": 7}, {"k": {"$gt": 20, "$lte": 60}}, {"k": {"$in": [3, 50, 99]}},
-    {"$or": [{"k": 1}, {"g": 2}]}, {"g": 3}, {"k": {"$gte": 30}, "g": {"$lt": 3}},
-    {"k": None}, {"tags": "a"}, {"k": {"$ne": 5}}, {"k": {"$exists": False}}, {"s": "x7"},
-    {"k": {"$not": {"$gt": 50}}}, {"$expr": {"$lt": ["$k", "$g"]}}, {"_id": 12},
+    {},
+    {"k": 7},
+    {"k": {"$gt": 20, "$lte": 60}},
+    {"k": {"$in": [3, 50, 99]}},
+    {"$or": [{"k": 1}, {"g": 2}]},
+    {"g": 3},
+    {"k": {"$gte": 30}, "g": {"$lt": 3}},
+    {"k": None},
+    {"tags": "a"},
+    {"k": {"$ne": 5}},
+    {"k": {"$exists": False}},
+    {"s": "x7"},
+    {"k": {"$not": {"$gt": 50}}},
+    {"$expr": {"$lt": ["$k", "$g"]}},
+    {"_id": 12},
 ]
 PIPELINES: list[list[dict[str, Any]]] = [
     [{"$group": {"_id": "$g", "n": {"$sum": 1}, "m": {"$avg": "$k"}}}, {"$sort": {"_id": 1}}],
     [{"$sort": {"g": 1, "_id": -1}}, {"$skip": 3}, {"$limit": 9}, {"$project": {"_id": 1}}],
-    [{"$match": {"k": {"$lt": 40}}}, {"$unwind": "$tags"}, {"$sortByCount": "$tags"},
-     {"$sort": {"_id": 1}}],
+    [
+        {"$match": {"k": {"$lt": 40}}},
+        {"$unwind": "$tags"},
+        {"$sortByCount": "$tags"},
+        {"$sort": {"_id": 1}},
+    ],
     [{"$facet": {"a": [{"$count": "n"}], "b": [{"$sort": {"_id": 1}}, {"$limit": 2}]}}],
     [{"$bucket": {"groupBy": "$g", "boundaries": [0, 2, 5], "default": "x"}}],
-    [{"$lookup": {"from": "other", "localField": "g", "foreignField": "_id", "as": "o"}},
-     {"$sort": {"_id": 1}}, {"$limit": 5}],
+    [
+        {"$lookup": {"from": "other", "localField": "g", "foreignField": "_id", "as": "o"}},
+        {"$sort": {"_id": 1}},
+        {"$limit": 5},
+    ],
     [{"$sort": {"_id": 1}}, {"$group": {"_id": None, "f": {"$first": "$k"}}}],
-    [{"$setWindowFields": {"sortBy": {"_id": 1}, "output": {
-        "r": {"$sum": "$g", "window": {"documents": ["unbounded", "current"]}}}}},
-     {"$match": {"_id": {"$lt": 5}}}, {"$sort": {"_id": 1}}],
+    [
+        {
+            "$setWindowFields": {
+                "sortBy": {"_id": 1},
+                "output": {"r": {"$sum": "$g", "window": {"documents": ["unbounded", "current"]}}},
+            }
+        },
+        {"$match": {"_id": {"$lt": 5}}},
+        {"$sort": {"_id": 1}},
+    ],
     [{"$unionWith": {"coll": "other"}}, {"$count": "n"}],
 ]
 
 
 def document(number: int, chance: random.Random) -> dict[str, Any]:
     made: dict[str, Any] = {
-        "_id": number, "g": number % 5, "s": f"x{number}",
+        "_id": number,
+        "g": number % 5,
+        "s": f"x{number}",
         "tags": chance.sample(["a", "b", "c"], chance.randrange(3)),
     }
     if number % 17:
@@ -51,8 +78,7 @@ def document(number: int, chance: random.Random) -> dict[str, Any]:
 
 
 def answers(
-    collection: pymongo.collection.Collection, seed: int,
-    pause: Callable[[], Any] = lambda: None,
+    collection: pymongo.collection.Collection, seed: int, pause: Callable[[], Any] = lambda: None
 ) -> list[Any]:
     """Do everything and return all that was answered; `pause` is called now and then."""
     chance = random.Random(seed)
@@ -67,8 +93,14 @@ def answers(
         found.append(list(collection.find(query).sort("_id", 1)))
         found.append(collection.count_documents(query))
         found.append(sorted(map(str, collection.distinct("g", query))))
-        found.append(list(collection.find(query, {"g": 1, "_id": 0}).sort(
-            [("g", -1), ("_id", 1)]).skip(2).limit(7)))
+        found.append(
+            list(
+                collection.find(query, {"g": 1, "_id": 0})
+                .sort([("g", -1), ("_id", 1)])
+                .skip(2)
+                .limit(7)
+            )
+        )
     found += [list(collection.aggregate(pipeline)) for pipeline in PIPELINES]
     return found
 
@@ -89,11 +121,14 @@ def _write(
             result = collection.update_one({"_id": step}, {"$set": {"one": step}})
             return result.matched_count
         if kind == "bulk":
-            result = collection.bulk_write([
-                pymongo.InsertOne(document(2000 + step, chance)),
-                pymongo.UpdateMany({"g": step % 5}, {"$inc": {"b": 1}}),
-                pymongo.DeleteOne({"_id": step + 1}),
-            ], ordered=step % 2 == 0)
+            result = collection.bulk_write(
+                [
+                    pymongo.InsertOne(document(2000 + step, chance)),
+                    pymongo.UpdateMany({"g": step % 5}, {"$inc": {"b": 1}}),
+                    pymongo.DeleteOne({"_id": step + 1}),
+                ],
+                ordered=step % 2 == 0,
+            )
             return result.bulk_api_result["nModified"], result.deleted_count
         return collection.find_one_and_update(query, {"$set": {"z": step}}, sort=[("_id", -1)])
     except PyMongoError as error:
@@ -120,9 +155,9 @@ moved: list[int] = []
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [2, *(
-    pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 13)
-)])
+@pytest.mark.parametrize(
+    "seed", [2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 13))]
+)
 def test_moving_is_as_unsharded(sharded: Any, db: pymongo.database.Database, seed: int) -> None:
     client, ns = db.client, f"{db.name}.moving"
     db.other.insert_many([{"_id": n, "name": f"g{n}"} for n in range(5)])
@@ -156,9 +191,9 @@ def keep_the_balancer_busy(client: pymongo.MongoClient, ns: str, stop: threading
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [20, *(
-    pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 41)
-)])
+@pytest.mark.parametrize(
+    "seed", [20, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 41))]
+)
 def test_balanced_is_as_unsharded(sharded: Any, db: pymongo.database.Database, seed: int) -> None:
     client, ns = db.client, f"{db.name}.balanced"
     db.other.insert_many([{"_id": n, "name": f"g{n}"} for n in range(5)])
@@ -176,8 +211,10 @@ def test_balanced_is_as_unsharded(sharded: Any, db: pymongo.database.Database, s
 
     def until_it_moves() -> None:
         nonlocal seen
-        wait_until("the balancer moves a range", lambda: (
-            client.config.changelog.count_documents(moves) > seen))
+        wait_until(
+            "the balancer moves a range",
+            lambda: client.config.changelog.count_documents(moves) > seen,
+        )
         seen = client.config.changelog.count_documents(moves)
 
     unrest.start()
@@ -214,7 +251,5 @@ def test_sharded_is_as_unsharded(db: pymongo.database.Database, seed: int) -> No
     for at, shard in ((1, "shard1"), (3, "shard2")):
         bound = {"g": at, "k": 0}
         client.admin.command("split", f"{db.name}.both", middle=bound)
-        client.admin.command(
-            "moveChunk", f"{db.name}.both", find={"g": at + 1, "k": 0}, to=shard
-        )
+        client.admin.command("moveChunk", f"{db.name}.both", find={"g": at + 1, "k": 0}, to=shard)
     assert answers(db.both, seed) == expected

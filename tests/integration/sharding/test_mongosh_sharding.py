@@ -90,9 +90,18 @@ needs_mongosh = pytest.mark.skipif(
 
 def evaluate(sharded: Any, script: str) -> Any:
     done = subprocess.run(
-        [str(MONGOSH), f"mongodb://127.0.0.1:{sharded.ports[0]}/", "--quiet", "--norc", "--eval",
-         script],
-        capture_output=True, text=True, timeout=90, check=False,
+        [
+            str(MONGOSH),
+            f"mongodb://127.0.0.1:{sharded.ports[0]}/",
+            "--quiet",
+            "--norc",
+            "--eval",
+            script,
+        ],
+        capture_output=True,
+        text=True,
+        timeout=90,
+        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(next(line for line in done.stdout.splitlines() if line.startswith('{"')))
@@ -107,13 +116,24 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
     assert found == {
         "migrations": [1, "ConflictingOperationInProgress", "ConflictingOperationInProgress", 1],
         "merger": [1, False, 1, True, False, True, True],
-        "balancer": [1, "full", 1, "off"], "zone": [1, 1, 1, 1], "config": {"enabled": False},
+        "balancer": [1, "full", 1, "off"],
+        "zone": [1, 1, 1, 1],
+        "config": {"enabled": False},
         # Resharding is not there yet; what comes before it is done.
-        "distributed": 0, "spread": [3],
+        "distributed": 0,
+        "spread": [3],
         # Of the last four MongoDB 8.0 has none either, but for a shard that is there.
         "refused": [
-            0, NONE_UNDER_WAY, NONE_UNDER_WAY, "NamespaceNotFound", NONE_UNDER_WAY, 0,
-            NONE_UNDER_WAY, *["CommandNotFound"] * 2, "Location40415", "OperationFailed",
+            0,
+            NONE_UNDER_WAY,
+            NONE_UNDER_WAY,
+            "NamespaceNotFound",
+            NONE_UNDER_WAY,
+            0,
+            NONE_UNDER_WAY,
+            *["CommandNotFound"] * 2,
+            "Location40415",
+            "OperationFailed",
         ],
         "printed": "object",
     }
@@ -124,12 +144,21 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
 def test_sh_helpers(sharded: Any, db: Any) -> None:
     found = evaluate(sharded, SCRIPT.replace("NAME", json.dumps(db.name)))
     assert found == {
-        "sharded": f"{db.name}.orders", "inserted": True, "split": 2, "move": 1, "range": 1,
-        "zones": 4, "balancer": [1, True, 1, False], "noBalance": [1, 1], "compliant": True,
+        "sharded": f"{db.name}.orders",
+        "inserted": True,
+        "split": 2,
+        "move": 1,
+        "range": 1,
+        "zones": 4,
+        "balancer": [1, True, 1, False],
+        "noBalance": [1, 1],
+        "compliant": True,
         "shards": 3,
-        "distribution": [
-            *(f"Shard shard{n} at shard{n}/in-process:0" for n in range(3)), "Totals",
-        ],
-        "stats": [True, 300], "data": 300, "consistent": [], "version": "object",
-        "status": [3, True], "found": list(range(95, 105)),
+        "distribution": [*(f"Shard shard{n} at shard{n}/in-process:0" for n in range(3)), "Totals"],
+        "stats": [True, 300],
+        "data": 300,
+        "consistent": [],
+        "version": "object",
+        "status": [3, True],
+        "found": list(range(95, 105)),
     }

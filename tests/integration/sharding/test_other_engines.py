@@ -37,7 +37,12 @@ def mixed(request, tmp_path_factory):
             assert code_of(one.admin.command, "addShard", host, **{**options, "pwd": "no"}) == 96
         one.admin.command("addShard", host, name="far", **options)
         yield SimpleNamespace(
-            kind=kind, is_set="/" in host, one=one, other=other, direct=direct, cluster=cluster,
+            kind=kind,
+            is_set="/" in host,
+            one=one,
+            other=other,
+            direct=direct,
+            cluster=cluster,
             move=lambda db, to: one.admin.command("movePrimary", db, to=to),
         )
 

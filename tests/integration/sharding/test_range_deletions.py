@@ -17,8 +17,13 @@ def test_a_deletion_waits_for_those_only_who_may_show_documents() -> None:
     def op(number: int, name: str) -> Any:
         return SimpleNamespace(opid=number, name=name, connection=object())
 
-    running = {1: op(1, "_shardsvrReceiveStart"), 2: op(2, "cleanupOrphaned"), 3: op(3, "find"),
-               4: op(4, "hello"), 5: op(5, "isMaster")}
+    running = {
+        1: op(1, "_shardsvrReceiveStart"),
+        2: op(2, "cleanupOrphaned"),
+        3: op(3, "find"),
+        4: op(4, "hello"),
+        5: op(5, "isMaster"),
+    }
     member: Any = SimpleNamespace(
         operations=SimpleNamespace(running=running), cursors=SimpleNamespace(open={})
     )

@@ -63,10 +63,15 @@ def test_the_same_key_and_given_places(db, run):
     db.c.insert_many([{"k": k} for k in range(100)])
     run("reshardCollection", key={"k": 1})
     assert counts_of(db.c) == {"shard0": 100}
-    run("reshardCollection", key={"k": 1}, forceRedistribution=True, shardDistribution=[
-        {"shard": "shard1", "min": {"k": MinKey()}, "max": {"k": 30}},
-        {"shard": "shard2", "min": {"k": 30}, "max": {"k": MaxKey()}},
-    ])
+    run(
+        "reshardCollection",
+        key={"k": 1},
+        forceRedistribution=True,
+        shardDistribution=[
+            {"shard": "shard1", "min": {"k": MinKey()}, "max": {"k": 30}},
+            {"shard": "shard2", "min": {"k": 30}, "max": {"k": MaxKey()}},
+        ],
+    )
     assert counts_of(db.c) == {"shard1": 30, "shard2": 70}
     db.client.admin.command("addShardToZone", "shard2", zone="far")
     zone = {"zone": "far", "min": {"k": MinKey()}, "max": {"k": 80}}
@@ -83,9 +88,12 @@ def test_refusals_change_nothing(db, run):
     db.plain.insert_one({})
     before = row_of(db.c)
     for code, options in [
-        (2, {"unique": True}), (2, {"collation": {"locale": "en"}}),
-        (4952602, {"numInitialChunks": 0}), (4952606, {"key": {"few": 1}, "numInitialChunks": 9}),
-        (61, {"key": {"list": 1}, "numInitialChunks": 1}), (40414, {"zones": [{}]}),
+        (2, {"unique": True}),
+        (2, {"collation": {"locale": "en"}}),
+        (4952602, {"numInitialChunks": 0}),
+        (4952606, {"key": {"few": 1}, "numInitialChunks": 9}),
+        (61, {"key": {"list": 1}, "numInitialChunks": 1}),
+        (40414, {"zones": [{}]}),
         (405, {"zones": [{"zone": "none", "min": {"k": 1}, "max": {"k": 2}}]}),
         (70, {"shardDistribution": [{"shard": "none"}]}),
         (72, {"shardDistribution": [{"shard": "shard0", "min": {"k": 1}, "max": {"k": 2}}]}),

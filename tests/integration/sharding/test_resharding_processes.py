@@ -24,9 +24,10 @@ def progress(admin):
     return wait_until(lambda: list(admin.aggregate(wanted)))[0]
 
 
-@pytest.mark.parametrize(("verb", "options"), [
-    ("Reshard", {"key": {"k": 1}}), ("Unshard", {}), ("Move", {"toShard": "shard1"}),
-])
+@pytest.mark.parametrize(
+    ("verb", "options"),
+    [("Reshard", {"key": {"k": 1}}), ("Unshard", {}), ("Move", {"toShard": "shard1"})],
+)
 def test_an_abort_leaves_nothing(cluster, verb, options):
     client, ns = cluster.client(), f"{verb}.c"
     admin = client.admin

@@ -7,17 +7,21 @@ SEARCHES = {
     "one": [{"$match": {"_id": 1}}, {"$sort": {"a": 1}}],
     "near": [{"$geoNear": {"near": [0, 0]}}, {"$limit": 9}],
     "text": [
-        {"$match": {"$text": {"$search": "tea"}}}, {"$sort": {"s": {"$meta": "score"}, "a": 1}}
+        {"$match": {"$text": {"$search": "tea"}}},
+        {"$sort": {"s": {"$meta": "score"}, "a": 1}},
     ],
 }
 SCORED = {name: [*stages, {"$score": {"score": "$a"}}] for name, stages in SEARCHES.items()}
 
 
-@pytest.mark.parametrize("stage", [
-    {"$rankFusion": {"input": {"pipelines": SEARCHES}}},
-    {"$scoreFusion": {"input": {"pipelines": SCORED, "normalization": "minMaxScaler"}}},
-    {"$score": {"score": "$a", "normalization": "minMaxScaler"}},
-])
+@pytest.mark.parametrize(
+    "stage",
+    [
+        {"$rankFusion": {"input": {"pipelines": SEARCHES}}},
+        {"$scoreFusion": {"input": {"pipelines": SCORED, "normalization": "minMaxScaler"}}},
+        {"$score": {"score": "$a", "normalization": "minMaxScaler"}},
+    ],
+)
 def test_scores_are_those_of_an_unsharded_collection(db, stage):
     db.client.admin.command("shardCollection", db.spread.full_name, key={"_id": "hashed"})
     found = []

@@ -113,8 +113,11 @@ def test_another_router_tells_how_one_over_several_shards_has_ended(
     token = session._transaction.recovery_token
     assert token == {"recoveryShardId": shards(sharded)[0]}
     command = {
-        "commitTransaction": 1, "lsid": session.session_id, "autocommit": False,
-        "txnNumber": Int64(session._server_session.transaction_id), "recoveryToken": token,
+        "commitTransaction": 1,
+        "lsid": session.session_id,
+        "autocommit": False,
+        "txnNumber": Int64(session._server_session.transaction_id),
+        "recoveryToken": token,
         "$db": "admin",
     }
     if commits:
@@ -157,7 +160,8 @@ def test_collections_on_several_shards_made_in_one(
             client[name].made.insert_one({"_id": 2}, session=session)
             assert accounts.database.list_collection_names() == ["accounts"]
         assert [one.find_one()["_id"] for one in (accounts.database.made, client[name].made)] == [
-            1, 2,
+            1,
+            2,
         ]
     finally:
         client.drop_database(name)
@@ -176,8 +180,12 @@ def test_a_commit_through_another_router(
         if commits:
             session.commit_transaction()
         command = {
-            "commitTransaction": 1, "lsid": lsid, "txnNumber": Int64(number), "autocommit": False,
-            "recoveryToken": token, "$db": "admin",
+            "commitTransaction": 1,
+            "lsid": lsid,
+            "txnNumber": Int64(number),
+            "autocommit": False,
+            "recoveryToken": token,
+            "$db": "admin",
         }
         reply = raw(sharded.ports[1], command)
         if commits:

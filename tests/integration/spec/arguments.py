@@ -45,7 +45,8 @@ def _return_document(value: str) -> bool:
 
 def _cursor_type(value: str) -> int:
     return {
-        "nonTailable": CursorType.NON_TAILABLE, "tailable": CursorType.TAILABLE,
+        "nonTailable": CursorType.NON_TAILABLE,
+        "tailable": CursorType.TAILABLE,
         "tailableAwait": CursorType.TAILABLE_AWAIT,
     }[value]
 
@@ -63,7 +64,7 @@ _MODELS: Final[dict[str, Callable[..., Any]]] = {
 def _write_models(specifications: list[Json]) -> list[Any]:
     models = []
     for specification in specifications:
-        (kind, spec), = specification.items()
+        ((kind, spec),) = specification.items()
         models.append(call(_MODELS[kind], spec, None))
     return models
 
@@ -93,14 +94,18 @@ def parameters_of(method: Callable[..., Any]) -> tuple[frozenset[str], bool]:
         method = Cursor.__init__
     found = inspect.signature(method).parameters.values()
     names = frozenset(
-        item.name for item in found if item.kind is inspect.Parameter.POSITIONAL_OR_KEYWORD
+        item.name
+        for item in found
+        if item.kind is inspect.Parameter.POSITIONAL_OR_KEYWORD
         or item.kind is inspect.Parameter.KEYWORD_ONLY
     )
     return names, any(item.kind is inspect.Parameter.VAR_KEYWORD for item in found)
 
 
 def call(
-    method: Callable[..., Any], arguments: Json, entities: Entities | None,
+    method: Callable[..., Any],
+    arguments: Json,
+    entities: Entities | None,
     renames: dict[str, str] | None = None,
 ) -> Any:
     """Call a method of the driver with a test's arguments.

@@ -26,10 +26,17 @@ _JSON: Final = json_util.JSONOptions(
     tz_aware=False, uuid_representation=UuidRepresentation.STANDARD, document_class=dict
 )
 # File-level keys of the format; another key means another format.
-_KEYS: Final = frozenset({
-    "_yamlAnchors", "createEntities", "description", "initialData", "runOnRequirements",
-    "schemaVersion", "tests",
-})
+_KEYS: Final = frozenset(
+    {
+        "_yamlAnchors",
+        "createEntities",
+        "description",
+        "initialData",
+        "runOnRequirements",
+        "schemaVersion",
+        "tests",
+    }
+)
 
 Json = dict[str, Any]
 

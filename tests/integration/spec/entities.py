@@ -77,7 +77,7 @@ class Entities:
     def create(self, specifications: list[Json]) -> None:
         """Create entities in order."""
         for specification in specifications:
-            (kind, spec), = specification.items()
+            ((kind, spec),) = specification.items()
             if kind not in _CREATE:
                 raise UnsupportedError(f"the runner makes no {kind} entities")
             known, create = _CREATE[kind]
@@ -102,7 +102,8 @@ class Entities:
 
     def _client(self, spec: Json) -> MongoClient[Any]:
         observer = Observer(
-            spec.get("observeEvents", []), spec.get("ignoreCommandMonitoringEvents", []),
+            spec.get("observeEvents", []),
+            spec.get("ignoreCommandMonitoringEvents", []),
             sensitive=spec.get("observeSensitiveCommands", False),
         )
         self.observers[spec["id"]] = observer
@@ -112,7 +113,8 @@ class Entities:
         return MongoClient(
             self._deployment.uri(all_routers=bool(spec.get("useMultipleMongoses"))),
             event_listeners=observer.listeners(),
-            uuidRepresentation="standard", **options,
+            uuidRepresentation="standard",
+            **options,
         )
 
     def _database(self, spec: Json) -> Database[Any]:
@@ -135,10 +137,13 @@ class Entities:
 
     def _bucket(self, spec: Json) -> GridFSBucket:
         options = dict(spec.get("bucketOptions", {}))
-        arguments = concerns({
-            name: options.pop(name) for name in list(options)
-            if name in ("readPreference", "writeConcern")
-        })
+        arguments = concerns(
+            {
+                name: options.pop(name)
+                for name in list(options)
+                if name in ("readPreference", "writeConcern")
+            }
+        )
         names = {"bucketName": "bucket_name", "chunkSizeBytes": "chunk_size_bytes"}
         if set(options) - set(names):
             raise UnsupportedError(f"the driver's bucket has no {sorted(options)}")
@@ -149,10 +154,17 @@ class Entities:
 _CREATE: Final[dict[str, tuple[frozenset[str], Any]]] = {
     "bucket": (frozenset({"id", "database", "bucketOptions"}), Entities._bucket),
     "client": (
-        frozenset({
-            "id", "ignoreCommandMonitoringEvents", "observeEvents", "observeSensitiveCommands",
-            "serverApi", "uriOptions", "useMultipleMongoses",
-        }),
+        frozenset(
+            {
+                "id",
+                "ignoreCommandMonitoringEvents",
+                "observeEvents",
+                "observeSensitiveCommands",
+                "serverApi",
+                "uriOptions",
+                "useMultipleMongoses",
+            }
+        ),
         Entities._client,
     ),
     "collection": (
@@ -160,7 +172,8 @@ _CREATE: Final[dict[str, tuple[frozenset[str], Any]]] = {
         Entities._collection,
     ),
     "database": (
-        frozenset({"id", "client", "databaseName", "databaseOptions"}), Entities._database,
+        frozenset({"id", "client", "databaseName", "databaseOptions"}),
+        Entities._database,
     ),
     "session": (frozenset({"id", "client", "sessionOptions"}), Entities._session),
 }
@@ -168,8 +181,7 @@ _CREATE: Final[dict[str, tuple[frozenset[str], Any]]] = {
 
 def _server_api(spec: Json) -> ServerApi:
     return ServerApi(
-        spec["version"], strict=spec.get("strict"),
-        deprecation_errors=spec.get("deprecationErrors"),
+        spec["version"], strict=spec.get("strict"), deprecation_errors=spec.get("deprecationErrors")
     )
 
 
@@ -180,8 +192,11 @@ def read_preference(spec: Json) -> Any:
     if set(spec) - {"mode", "tagSets", "maxStalenessSeconds"}:
         raise UnsupportedError(f"the runner does not know the read preference {spec}")
     modes = {
-        "nearest": "nearest", "primary": "primary", "primarypreferred": "primaryPreferred",
-        "secondary": "secondary", "secondarypreferred": "secondaryPreferred",
+        "nearest": "nearest",
+        "primary": "primary",
+        "primarypreferred": "primaryPreferred",
+        "secondary": "secondary",
+        "secondarypreferred": "secondaryPreferred",
     }
     mode = read_pref_mode_from_name(modes[spec["mode"].lower()])
     if mode == ReadPreference.PRIMARY.mode:

@@ -116,9 +116,7 @@ def _write_errors(matcher: Matcher, wanted: Json, error: Exception) -> None:
 
 def _write_concern_errors(matcher: Matcher, wanted: list[Json], error: Exception) -> None:
     assert isinstance(error, ClientBulkWriteException)
-    found = [
-        {**row, "message": row.get("errmsg", "")} for row in error.write_concern_errors
-    ]
+    found = [{**row, "message": row.get("errmsg", "")} for row in error.write_concern_errors]
     matcher.check_each(wanted, found, "writeConcernErrors")
 
 

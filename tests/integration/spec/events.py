@@ -16,10 +16,19 @@ from integration.spec.cases import Json
 from integration.spec.matching import MISSING, Matcher
 
 WAIT_SECONDS: Final = 10.0
-SENSITIVE: Final = frozenset({
-    "authenticate", "copydb", "copydbgetnonce", "copydbsaslstart", "createuser", "getnonce",
-    "saslcontinue", "saslstart", "updateuser",
-})
+SENSITIVE: Final = frozenset(
+    {
+        "authenticate",
+        "copydb",
+        "copydbgetnonce",
+        "copydbsaslstart",
+        "createuser",
+        "getnonce",
+        "saslcontinue",
+        "saslstart",
+        "updateuser",
+    }
+)
 _HELLOS: Final = frozenset({"hello", "ismaster"})
 
 
@@ -198,7 +207,7 @@ FAMILIES: Final[dict[str, str]] = {
 
 def check_event(matcher: Matcher, expected: Json, observed: Observed, at: str) -> None:
     """Raise AssertionError where an observed event is not the expected one."""
-    (name, fields), = expected.items()
+    ((name, fields),) = expected.items()
     assert observed.name == name, f"{at}: a {name} is expected, got {observed.name}"
     for field, wanted in fields.items():
         _CHECKS[field](matcher, wanted, observed, f"{at}.{field}")

@@ -119,9 +119,7 @@ def _find_cursor(run: Run, collection: Collection[Any], arguments: Json) -> Any:
 
 
 def _drop_database(run: Run, client: MongoClient[Any], arguments: Json) -> Any:
-    return call(
-        client.drop_database, arguments, run.entities, {"database": "name_or_database"}
-    )
+    return call(client.drop_database, arguments, run.entities, {"database": "name_or_database"})
 
 
 class Peeked:
@@ -179,7 +177,8 @@ def _download_by_name(_run: Run, bucket: GridFSBucket, arguments: Json) -> Any:
 def _upload(_run: Run, bucket: GridFSBucket, arguments: Json) -> Any:
     options: Json = {
         {"chunkSizeBytes": "chunk_size_bytes"}.get(name, name): value
-        for name, value in arguments.items() if name not in ("id", "source")
+        for name, value in arguments.items()
+        if name not in ("id", "source")
     }
     source = bytes.fromhex(arguments["source"]["$$hexBytes"])
     if "id" in arguments:
@@ -275,10 +274,17 @@ _TABLES: Final[tuple[tuple[type, dict[str, Handler]], ...]] = (
 )
 
 # Operations whose result is a cursor read to its end: each document is a root-level one.
-READ_CURSORS: Final = frozenset({
-    "aggregate", "find", "listCollections", "listDatabases", "listIndexes", "listSearchIndexes",
-    "runCursorCommand",
-})
+READ_CURSORS: Final = frozenset(
+    {
+        "aggregate",
+        "find",
+        "listCollections",
+        "listDatabases",
+        "listIndexes",
+        "listSearchIndexes",
+        "runCursorCommand",
+    }
+)
 
 
 def handler(target: Any, name: str) -> Handler:

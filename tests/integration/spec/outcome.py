@@ -15,8 +15,10 @@ from integration.spec.deployments import Deployment
 
 def _collection(deployment: Deployment, spec: Json) -> Collection[Any]:
     return deployment.client[spec["databaseName"]].get_collection(
-        spec["collectionName"], read_preference=ReadPreference.PRIMARY,
-        write_concern=WriteConcern("majority"), read_concern=ReadConcern("local"),
+        spec["collectionName"],
+        read_preference=ReadPreference.PRIMARY,
+        write_concern=WriteConcern("majority"),
+        read_concern=ReadConcern("local"),
     )
 
 
@@ -33,7 +35,9 @@ def set_up(deployment: Deployment, data: list[Json]) -> None:
         documents = spec["documents"]
         if options or not documents:
             collection.database.create_collection(
-                collection.name, write_concern=collection.write_concern, check_exists=False,
+                collection.name,
+                write_concern=collection.write_concern,
+                check_exists=False,
                 **options,
             )
         if documents:

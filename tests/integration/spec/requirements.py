@@ -8,10 +8,18 @@ from integration.spec.cases import Case, Json
 from integration.spec.deployments import Deployment
 from integration.spec.matching import is_number
 
-_KNOWN: Final = frozenset({
-    "auth", "authMechanism", "csfle", "maxServerVersion", "minServerVersion", "serverParameters",
-    "serverless", "topologies",
-})
+_KNOWN: Final = frozenset(
+    {
+        "auth",
+        "authMechanism",
+        "csfle",
+        "maxServerVersion",
+        "minServerVersion",
+        "serverParameters",
+        "serverless",
+        "topologies",
+    }
+)
 
 
 def version(text: str) -> tuple[int, int, int]:

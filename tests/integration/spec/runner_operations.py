@@ -65,7 +65,8 @@ def _index_not_exists(run: Run, arguments: Json) -> None:
 
 def _last_two_lsids(run: Run, arguments: Json) -> tuple[Any, Any]:
     events = [
-        event for event in run.entities.observers[arguments["client"]].of_family("command")
+        event
+        for event in run.entities.observers[arguments["client"]].of_family("command")
         if event.name == "commandStartedEvent"
     ]
     assert len(events) >= 2, "fewer than two commands were observed"
@@ -103,9 +104,12 @@ def _unpinned(run: Run, arguments: Json) -> None:
 def _transaction_state(run: Run, arguments: Json) -> None:
     state = run.entities.session(arguments["session"])._transaction.state
     names = {
-        _TxnState.NONE: "none", _TxnState.STARTING: "starting",
-        _TxnState.IN_PROGRESS: "in_progress", _TxnState.COMMITTED: "committed",
-        _TxnState.COMMITTED_EMPTY: "committed", _TxnState.ABORTED: "aborted",
+        _TxnState.NONE: "none",
+        _TxnState.STARTING: "starting",
+        _TxnState.IN_PROGRESS: "in_progress",
+        _TxnState.COMMITTED: "committed",
+        _TxnState.COMMITTED_EMPTY: "committed",
+        _TxnState.ABORTED: "aborted",
     }
     assert names[state] == arguments["state"]
 

@@ -13,9 +13,17 @@ if spec_cases.tests_folder() is None:
     pytest.skip(spec_cases.HOW_TO_GET_THEM, allow_module_level=True)
 
 FOLDERS = (
-    "causal-consistency", "change-streams", "collection-management", "index-management",
-    "read-write-concern", "retryable-reads", "retryable-writes", "run-command", "sessions",
-    "transactions", "transactions-convenient-api",
+    "causal-consistency",
+    "change-streams",
+    "collection-management",
+    "index-management",
+    "read-write-concern",
+    "retryable-reads",
+    "retryable-writes",
+    "run-command",
+    "sessions",
+    "transactions",
+    "transactions-convenient-api",
 )
 CASES = [case for folder in FOLDERS for case in spec_cases.cases(folder)]
 # These try one operation with every error in turn, which tells more of the driver than of a server.
@@ -23,10 +31,13 @@ ALIKE = [case.name for case in CASES if "-serverErrors:" in case.name]
 LONG = set(ALIKE) - set(ALIKE[::7])
 
 
-@pytest.mark.parametrize("case", [
-    pytest.param(case, id=case.name, marks=[pytest.mark.long] * (case.name in LONG))
-    for case in CASES
-])
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param(case, id=case.name, marks=[pytest.mark.long] * (case.name in LONG))
+        for case in CASES
+    ],
+)
 def test_specification(case: Case, deployments: Deployments) -> None:
     REPORT.run(case, deployments)
 

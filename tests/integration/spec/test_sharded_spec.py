@@ -19,7 +19,12 @@ if spec_cases.tests_folder() is None:
     pytest.skip(spec_cases.HOW_TO_GET_THEM, allow_module_level=True)
 
 FOLDERS = (
-    "change-streams", "crud", "retryable-reads", "retryable-writes", "sessions", "transactions",
+    "change-streams",
+    "crud",
+    "retryable-reads",
+    "retryable-writes",
+    "sessions",
+    "transactions",
     "transactions-convenient-api",
 )
 EACH = 1 if os.environ.get("PSDB_SPEC_SHARDED") == "all" else 12

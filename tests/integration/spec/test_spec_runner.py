@@ -112,11 +112,7 @@ def case(test: dict[str, Any], **source: Any) -> Case:
         "createEntities": [
             {"client": {"id": "client0", "observeEvents": ["commandStartedEvent"]}},
             {"database": {"id": "database0", "client": "client0", "databaseName": "runner"}},
-            {
-                "collection": {
-                    "id": "collection0", "database": "database0", "collectionName": "c",
-                }
-            },
+            {"collection": {"id": "collection0", "database": "database0", "collectionName": "c"}},
         ],
         "initialData": [
             {"collectionName": "c", "databaseName": "runner", "documents": [{"_id": 1, "x": 1}]}
@@ -141,9 +137,7 @@ GOOD: list[dict[str, Any]] = [
     {"operations": [], "expectEvents": [{"client": "client0", "events": []}]},
     {
         "operations": [FIND, FIND],
-        "expectEvents": [
-            {"client": "client0", "ignoreExtraEvents": True, "events": [STARTED]}
-        ],
+        "expectEvents": [{"client": "client0", "ignoreExtraEvents": True, "events": [STARTED]}],
     },
     {"operations": [], "outcome": [OUTCOME]},
 ]
@@ -185,10 +179,7 @@ UNSUPPORTED: list[tuple[dict[str, Any], str]] = [
         {"operations": [], "runOnRequirements": [{"minServerVersion": "99.0"}]},
         "needs a server of 99.0",
     ),
-    (
-        {"operations": [], "runOnRequirements": [{"topologies": ["load-balanced"]}]},
-        "load-balanced",
-    ),
+    ({"operations": [], "runOnRequirements": [{"topologies": ["load-balanced"]}]}, "load-balanced"),
 ]
 
 

@@ -24,19 +24,33 @@ from integration.spec.requirements import unmet_by
 from integration.spec.results import as_document
 from integration.spec.runner_operations import FAIL_POINTS, run_special
 
-_TEST_KEYS = frozenset({
-    "description", "expectEvents", "operations", "outcome", "runOnRequirements", "skipReason",
-})
-_OPERATION_KEYS = frozenset({
-    "arguments", "expectError", "expectResult", "ignoreResultAndError", "name", "object",
-    "saveResultAsEntity",
-})
+_TEST_KEYS = frozenset(
+    {"description", "expectEvents", "operations", "outcome", "runOnRequirements", "skipReason"}
+)
+_OPERATION_KEYS = frozenset(
+    {
+        "arguments",
+        "expectError",
+        "expectResult",
+        "ignoreResultAndError",
+        "name",
+        "object",
+        "saveResultAsEntity",
+    }
+)
 
 
-ON_REPLICA_SETS = frozenset({
-    "causal-consistency", "change-streams", "read-write-concern", "retryable-reads",
-    "retryable-writes", "run-command", "sessions",
-})
+ON_REPLICA_SETS = frozenset(
+    {
+        "causal-consistency",
+        "change-streams",
+        "read-write-concern",
+        "retryable-reads",
+        "retryable-writes",
+        "run-command",
+        "sessions",
+    }
+)
 """Specifications that are about replica sets first of all."""
 
 
@@ -196,7 +210,8 @@ def _names_topology(case: Case, topology: str) -> bool:
     """Tell whether a case names a topology, so that no server is started for nothing."""
     return any(
         topology in requirement.get("topologies", ())
-        for alternatives in case.requirements for requirement in alternatives
+        for alternatives in case.requirements
+        for requirement in alternatives
     )
 
 

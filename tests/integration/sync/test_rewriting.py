@@ -20,13 +20,16 @@ def choice(**options: list[str]) -> Choice:
     return Choice(Job("from", "to", secret=SECRET, **options))
 
 
-@pytest.mark.parametrize(("options", "ns", "taken"), [
-    ({}, "shop.items", True),
-    ({"include": ["shop.*"]}, "shop.items", True),
-    ({"include": ["shop.*"]}, "shopping.items", False),
-    ({"exclude": ["*.logs"]}, "shop.logs", False),
-    ({"include": ["shop.*"], "exclude": ["shop.logs"]}, "shop.items", True),
-])
+@pytest.mark.parametrize(
+    ("options", "ns", "taken"),
+    [
+        ({}, "shop.items", True),
+        ({"include": ["shop.*"]}, "shop.items", True),
+        ({"include": ["shop.*"]}, "shopping.items", False),
+        ({"exclude": ["*.logs"]}, "shop.logs", False),
+        ({"include": ["shop.*"], "exclude": ["shop.logs"]}, "shop.items", True),
+    ],
+)
 def test_patterns_say_what_is_taken(options: dict[str, list[str]], ns: str, taken: bool) -> None:
     assert choice(**options).takes(ns) is taken
 
@@ -36,9 +39,16 @@ def test_fields_are_left_out_and_hidden_in_arrays_too() -> None:
         "shop.users"
     )
     assert rewrite is not None
-    found = rewrite(RawBSONDocument(encode({
-        "_id": 1, "people": [{"phone": "1", "mail": "Eve-7@x.org"}, {"mail": "Eve-7@x.org"}],
-    })))
+    found = rewrite(
+        RawBSONDocument(
+            encode(
+                {
+                    "_id": 1,
+                    "people": [{"phone": "1", "mail": "Eve-7@x.org"}, {"mail": "Eve-7@x.org"}],
+                }
+            )
+        )
+    )
     first, second = found["people"]
     assert list(first) == ["mail"]
     assert first == second
@@ -50,11 +60,17 @@ def test_fields_are_left_out_and_hidden_in_arrays_too() -> None:
     assert choice(omit=["shop.*:people.phone"]).rewriter("other.users") is None
 
 
-@given(st.one_of(
-    st.text(), st.integers(-(2**63), 2**63 - 1), st.floats(allow_nan=False), st.binary(),
-    st.booleans(), st.none(),
-    st.datetimes(datetime.datetime(1970, 6, 1), datetime.datetime(9000, 1, 1)),
-))
+@given(
+    st.one_of(
+        st.text(),
+        st.integers(-(2**63), 2**63 - 1),
+        st.floats(allow_nan=False),
+        st.binary(),
+        st.booleans(),
+        st.none(),
+        st.datetimes(datetime.datetime(1970, 6, 1), datetime.datetime(9000, 1, 1)),
+    )
+)
 def test_a_hidden_value_keeps_its_type_and_is_the_same_each_time(value: object) -> None:
     hidden = choice().masked(value)
     assert type(hidden) is type(value)

@@ -28,8 +28,21 @@ DOCUMENTS = 3000
 WAIT_SECONDS = 60
 Client = MongoClient[dict[str, Any]]
 KEYS = [
-    MinKey(), None, 1, Int64(2), 2.5, "a", "b", {"a": 1}, Binary(b"1", 5), ObjectId(), False, True,
-    datetime.datetime(2020, 1, 1), Timestamp(1, 1), MaxKey(),
+    MinKey(),
+    None,
+    1,
+    Int64(2),
+    2.5,
+    "a",
+    "b",
+    {"a": 1},
+    Binary(b"1", 5),
+    ObjectId(),
+    False,
+    True,
+    datetime.datetime(2020, 1, 1),
+    Timestamp(1, 1),
+    MaxKey(),
 ]
 
 
@@ -42,7 +55,9 @@ class Sync:
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [sys.executable, "-m", "psdb", "sync", *arguments, "--state", str(self.folder)],
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
         )
 
     def run(self, *arguments: str) -> tuple[int, str]:
@@ -104,7 +119,8 @@ def fill(client: Client) -> None:
 def contents(client: Client) -> dict[str, Any]:
     return {
         name: sorted(map(repr, client.shop[name].find()))
-        for name in client.shop.list_collection_names() if not name.startswith("system.")
+        for name in client.shop.list_collection_names()
+        if not name.startswith("system.")
     }
 
 
@@ -161,11 +177,14 @@ def test_a_source_without_writers_is_copied_once(tmp_path: Path) -> None:
         assert "already" in out
 
 
-@pytest.mark.parametrize(("arguments", "says"), [
-    (("status",), "there is no sync"),
-    (("--from", "mongodb://127.0.0.1:1/"), "--to URI"),
-    (("--from", "mongodb://127.0.0.1:1/", "--to", "mongodb://127.0.0.1:1/"), "the same"),
-])
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (("status",), "there is no sync"),
+        (("--from", "mongodb://127.0.0.1:1/"), "--to URI"),
+        (("--from", "mongodb://127.0.0.1:1/", "--to", "mongodb://127.0.0.1:1/"), "the same"),
+    ],
+)
 def test_what_cannot_be_done_is_said(tmp_path: Path, arguments: tuple[str, ...], says: str) -> None:
     code, out = Sync(tmp_path).run(*arguments)
     assert code == 1
@@ -188,10 +207,14 @@ def test_what_happens_during_a_pause(tmp_path):
     with ReplicaSet(members=1) as source, Standalone() as target:
         shop, copy = source.client().shop, target.client().shop
         shop.users.create_index("mail", unique=True, partialFilterExpression={"active": True})
-        shop.users.insert_many([
-            {"_id": 0, "mail": "a", "active": True}, {"_id": 1, "mail": "b", "active": True},
-            {"_id": 2, "mail": "a"}, {"_id": 3, "mail": "b"},
-        ])
+        shop.users.insert_many(
+            [
+                {"_id": 0, "mail": "a", "active": True},
+                {"_id": 1, "mail": "b", "active": True},
+                {"_id": 2, "mail": "a"},
+                {"_id": 3, "mail": "b"},
+            ]
+        )
         shop.open.insert_one({})
         shop.create_collection("heat", timeseries={"timeField": "at"})
         source.client().gone.c.insert_one({})
@@ -251,10 +274,14 @@ def one_process(folder):
 
 @pytest.mark.soak
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(("source", "target"), [
-    *itertools.product(SIDES, (*SIDES, "ferretdb")),
-    ("mongod", "two shards"), ("two shards", "mongod"),
-])
+@pytest.mark.parametrize(
+    ("source", "target"),
+    [
+        *itertools.product(SIDES, (*SIDES, "ferretdb")),
+        ("mongod", "two shards"),
+        ("two shards", "mongod"),
+    ],
+)
 def test_every_pair_under_writes_and_kills(tmp_path, source, target):
     sync = Sync(tmp_path / "state")
     with ExitStack() as stack:

@@ -49,8 +49,11 @@ def remove(identifier: Any) -> Command:
 
 
 def total() -> Command:
-    return {"aggregate": "c", "pipeline": [{"$group": {"_id": None, "x": {"$sum": "$x"}}}],
-            "cursor": {}}
+    return {
+        "aggregate": "c",
+        "pipeline": [{"$group": {"_id": None, "x": {"$sum": "$x"}}}],
+        "cursor": {},
+    }
 
 
 ONE = {"_id": 1, "x": 1}
@@ -154,9 +157,18 @@ SCRIPTS: dict[str, list[Step]] = {
     "so does a $merge": [
         ("a", "start"),
         ("a", add(1, 10), {"n": 1}),
-        ("plain&", {"aggregate": "c", "cursor": {}, "pipeline": [
-            {"$match": {"_id": 1}}, {"$project": {"merged": "$x"}}, {"$merge": "c"},
-        ]}),
+        (
+            "plain&",
+            {
+                "aggregate": "c",
+                "cursor": {},
+                "pipeline": [
+                    {"$match": {"_id": 1}},
+                    {"$project": {"merged": "$x"}},
+                    {"$merge": "c"},
+                ],
+            },
+        ),
         ("a", "commit", OK),
         ("plain!", OK),
         ("plain", find(1), [{"_id": 1, "x": 11, "merged": 1}]),
@@ -262,20 +274,40 @@ SCRIPTS: dict[str, list[Step]] = {
         ("a", "start"),
         ("a", add(1, 1), {"n": 1}),
         ("plain", add(2, 1), {"n": 1}),
-        ("a", {"aggregate": "c", "cursor": {}, "pipeline": [
-            {"$match": {"_id": 2}},
-            {"$lookup": {"from": "c", "pipeline": [{"$sort": {"_id": 1}}], "as": "all"}},
-        ]}, [{**TWO, "all": [{"_id": 1, "x": 2}, TWO]}]),
+        (
+            "a",
+            {
+                "aggregate": "c",
+                "cursor": {},
+                "pipeline": [
+                    {"$match": {"_id": 2}},
+                    {"$lookup": {"from": "c", "pipeline": [{"$sort": {"_id": 1}}], "as": "all"}},
+                ],
+            },
+            [{**TWO, "all": [{"_id": 1, "x": 2}, TWO]}],
+        ),
         ("a", {"distinct": "c", "key": "x"}, {"values": [2]}),
         ("a", "commit", OK),
     ],
     "findAndModify and bulkWrite": [
         ("a", "start"),
-        ("a", {"findAndModify": "c", "query": {"_id": 1}, "update": {"$inc": {"x": 1}},
-               "new": True}, {"value": {"_id": 1, "x": 2}}),
+        (
+            "a",
+            {"findAndModify": "c", "query": {"_id": 1}, "update": {"$inc": {"x": 1}}, "new": True},
+            {"value": {"_id": 1, "x": 2}},
+        ),
         ("a", {"findAndModify": "c", "query": {"_id": 2}, "remove": True}, {"value": TWO}),
-        ("a", {"findAndModify": "c", "query": {"_id": 9}, "update": {"$set": {"y": 1}},
-               "upsert": True, "new": True}, {"value": {"_id": 9, "y": 1}}),
+        (
+            "a",
+            {
+                "findAndModify": "c",
+                "query": {"_id": 9},
+                "update": {"$set": {"y": 1}},
+                "upsert": True,
+                "new": True,
+            },
+            {"value": {"_id": 9, "y": 1}},
+        ),
         ("a", "commit", OK),
         ("plain", where(), [{"_id": 1, "x": 2}, {"_id": 9, "y": 1}]),
     ],
@@ -311,19 +343,25 @@ SCRIPTS: dict[str, list[Step]] = {
         ("a", find(1), [ONE]),
         ("plain", {"drop": "c", "maxTimeMS": 100}, 50),
         ("plain", {"collMod": "c", "validationLevel": "moderate", "maxTimeMS": 100}, 50),
-        ("plain", {
-            "createIndexes": "c", "indexes": [{"key": {"x": 1}, "name": "x_1"}], "maxTimeMS": 100,
-        }, 50),
+        (
+            "plain",
+            {"createIndexes": "c", "indexes": [{"key": {"x": 1}, "name": "x_1"}], "maxTimeMS": 100},
+            50,
+        ),
         ("plain", {"dropIndexes": "c", "index": "u_1", "maxTimeMS": 100}, 50),
         ("b", "start"),
         ("b", add(1, 1), {"n": 1}),
         ("b", "commit", OK),
         ("a", find(1), [ONE]),
         ("a", "commit", OK),
-        ("plain", {"listIndexes": "c"}, [
-            {"v": 2, "key": {"_id": 1}, "name": "_id_"},
-            {"v": 2, "key": {"u": 1}, "name": "u_1", "unique": True, "sparse": True},
-        ]),
+        (
+            "plain",
+            {"listIndexes": "c"},
+            [
+                {"v": 2, "key": {"_id": 1}, "name": "_id_"},
+                {"v": 2, "key": {"u": 1}, "name": "u_1", "unique": True, "sparse": True},
+            ],
+        ),
     ],
     "others do not wait for that": [
         ("a", "start"),
@@ -359,9 +397,14 @@ SCRIPTS: dict[str, list[Step]] = {
     "a collection that is made inside is seen after the commit": [
         ("a", "start"),
         ("a", {"create": "made"}, OK),
-        ("a", {"createIndexes": "made", "indexes": [
-            {"key": {"n": 1}, "name": "n_1", "unique": True},
-        ]}, {"numIndexesAfter": 2, "createdCollectionAutomatically": False}),
+        (
+            "a",
+            {
+                "createIndexes": "made",
+                "indexes": [{"key": {"n": 1}, "name": "n_1", "unique": True}],
+            },
+            {"numIndexesAfter": 2, "createdCollectionAutomatically": False},
+        ),
         ("a", {"insert": "made", "documents": [{"_id": 1, "n": 1}]}, {"n": 1}),
         ("a", {"insert": "implied", "documents": [{"_id": 1}]}, {"n": 1}),
         ("a", {"find": "made", "filter": {"n": 1}}, [{"_id": 1, "n": 1}]),
@@ -374,8 +417,11 @@ SCRIPTS: dict[str, list[Step]] = {
     "one that is aborted leaves no collection": [
         ("a", "start"),
         ("a", {"insert": "implied", "documents": [{"_id": 1}]}, {"n": 1}),
-        ("a", {"createIndexes": "implied", "indexes": [{"key": {"n": 1}, "name": "n_1"}]},
-         UNSUPPORTED),
+        (
+            "a",
+            {"createIndexes": "implied", "indexes": [{"key": {"n": 1}, "name": "n_1"}]},
+            UNSUPPORTED,
+        ),
         ("a", "commit", NONE),
         ("plain", {"listCollections": 1, "filter": {"name": {"$ne": "c"}}}, []),
     ],

@@ -123,10 +123,15 @@ def test_one_that_lasts_too_long(replica_set: Replicas) -> None:
 
 def commit(port: int, lsid: dict[str, Any], number: int) -> dict[str, Any]:
     client = RawClient(("127.0.0.1", port), 30)
-    reply = client.command({
-        "commitTransaction": 1, "lsid": lsid, "txnNumber": Int64(number), "autocommit": False,
-        "$db": "admin",
-    })
+    reply = client.command(
+        {
+            "commitTransaction": 1,
+            "lsid": lsid,
+            "txnNumber": Int64(number),
+            "autocommit": False,
+            "$db": "admin",
+        }
+    )
     client.close()
     return reply
 
@@ -155,7 +160,8 @@ def test_a_commit_is_known_after_a_crash(tmp_path: Any) -> None:
                 ]
                 assert answers[0]["ok"] == 1
                 assert (answers[1]["code"], answers[1]["errorLabels"]) == (
-                    251, ["TransientTransactionError"],
+                    251,
+                    ["TransientTransactionError"],
                 )
                 with pytest.raises(OperationFailure):
                     left.commit_transaction()

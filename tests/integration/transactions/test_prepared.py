@@ -23,7 +23,8 @@ class Coordinator:
         self.client = RawClient(("127.0.0.1", port))
         self.client.claim()
         self.part: dict[str, Any] = {
-            "lsid": {"id": Binary(uuid.uuid4().bytes, 4)}, "txnNumber": Int64(1),
+            "lsid": {"id": Binary(uuid.uuid4().bytes, 4)},
+            "txnNumber": Int64(1),
             "autocommit": False,
         }
 
@@ -35,10 +36,16 @@ class Coordinator:
 
     def counts(self) -> list[int]:
         status = self.plain({"serverStatus": 1}, "admin")["transactions"]
-        return [status[name] for name in (
-            "totalPrepared", "totalPreparedThenCommitted", "totalPreparedThenAborted",
-            "currentPrepared", "currentOpen",
-        )]
+        return [
+            status[name]
+            for name in (
+                "totalPrepared",
+                "totalPreparedThenCommitted",
+                "totalPreparedThenAborted",
+                "currentPrepared",
+                "currentOpen",
+            )
+        ]
 
 
 @pytest.fixture

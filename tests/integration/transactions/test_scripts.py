@@ -38,7 +38,10 @@ class Party:
             command, db = what, self.db
         if self.number:
             command = {
-                **command, "lsid": self.lsid, "txnNumber": Int64(self.number), "autocommit": False,
+                **command,
+                "lsid": self.lsid,
+                "txnNumber": Int64(self.number),
+                "autocommit": False,
             }
         if self.starts:
             command["startTransaction"], self.starts = True, False
@@ -62,9 +65,12 @@ def test_script(name: str, port: int) -> None:
     plain = parties["plain"]
     plain.run({"dropDatabase": 1})
     plain.run({"insert": "c", "documents": [{"_id": 1, "x": 1}, {"_id": 2, "x": 2}]})
-    plain.run({"createIndexes": "c", "indexes": [
-        {"key": {"u": 1}, "name": "u_1", "unique": True, "sparse": True}
-    ]})
+    plain.run(
+        {
+            "createIndexes": "c",
+            "indexes": [{"key": {"u": 1}, "name": "u_1", "unique": True, "sparse": True}],
+        }
+    )
     with ThreadPoolExecutor() as pool:
         waiting: list[Future[dict[str, Any]]] = []
         for step in SCRIPTS[name]:
@@ -74,7 +80,9 @@ def test_script(name: str, port: int) -> None:
 
 
 def take(
-    step: Step, parties: dict[str, Party], pool: ThreadPoolExecutor,
+    step: Step,
+    parties: dict[str, Party],
+    pool: ThreadPoolExecutor,
     waiting: list[Future[dict[str, Any]]],
 ) -> None:
     """Take one step and check its answer."""

@@ -71,9 +71,7 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "sim/test_replica_sets.py::test_a_replica_set_keeps_its_promises",
         "integration/replication/test_membership.py::test_a_set_grows_from_one_loses_a_folder_and_shrinks",
     ),
-    "a leader's disk hangs while its heartbeats flow": (
-        "a leader whose disk hangs stays",
-    ),
+    "a leader's disk hangs while its heartbeats flow": ("a leader whose disk hangs stays",),
     "a snapshot against applying, compaction and the membership; a disk that is full meanwhile": (
         "a snapshot does not bring its configuration",
         "a snapshot is acknowledged before it is installed",

@@ -32,7 +32,9 @@ def by_scripts(fault: Fault) -> str:
     from unit.raft.scripting import check
 
     try:
-        check(Path(__file__).parents[2] / "unit/raft/scripts" / f"{fault.script}.txt", rewrite=False)
+        check(
+            Path(__file__).parents[2] / "unit/raft/scripts" / f"{fault.script}.txt", rewrite=False
+        )
     except AssertionError as error:
         return f"{fault.script}.txt: {type(error).__name__}"
     return ""
@@ -86,7 +88,10 @@ def by_transactions(fault: Fault) -> str:
 
 
 FINDERS = {
-    "scripts": by_scripts, "sim": by_sim, "storm": by_storm, "test": by_test,
+    "scripts": by_scripts,
+    "sim": by_sim,
+    "storm": by_storm,
+    "test": by_test,
     "transactions": by_transactions,
 }
 
@@ -108,8 +113,13 @@ def find_apart(name: str, seconds: float = 900.0, *finders: str) -> tuple[int, s
     """Look for one fault in another process."""
     env = {**os.environ, "PYTHONPATH": f"{ROOT}/tests:{ROOT}"}
     done = subprocess.run(
-        [sys.executable, "-m", "sim.planted.run", name, *finders], capture_output=True, text=True,
-        env=env, cwd=ROOT, timeout=seconds, check=False,
+        [sys.executable, "-m", "sim.planted.run", name, *finders],
+        capture_output=True,
+        text=True,
+        env=env,
+        cwd=ROOT,
+        timeout=seconds,
+        check=False,
     )
     return done.returncode, done.stdout.strip() or done.stderr.strip()[-400:]
 

@@ -15,7 +15,8 @@ from sim.planted.table import FAULTS
 A_DAY = 3
 _TODAY = datetime.date.today().toordinal()
 QUICK = [
-    fault.name for fault in FAULTS
+    fault.name
+    for fault in FAULTS
     if "sim" not in fault.finders and fault.finders != ("transactions",)
 ]
 TODAYS = [QUICK[(_TODAY * A_DAY + number) % len(QUICK)] for number in range(A_DAY)]

@@ -40,9 +40,20 @@ def test_it_is_missed(script, tmp_path):
     (copy / path).write_text((ROOT / path).read_text().replace(rule, instead))
     import_path = os.pathsep.join(str(copy / root.relative_to(ROOT)) for root in IMPORT_ROOTS)
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-qx", "--timeout=60", "tests/integration/change_streams", "-k",
-         script],
-        cwd=copy, env={**os.environ, "PYTHONPATH": import_path}, capture_output=True,
-        text=True, check=False,
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-qx",
+            "--timeout=60",
+            "tests/integration/change_streams",
+            "-k",
+            script,
+        ],
+        cwd=copy,
+        env={**os.environ, "PYTHONPATH": import_path},
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert "1 failed" in done.stdout, done.stdout

@@ -194,9 +194,15 @@ AUTO = [
     # Powers of two where a double has none.
     auto(ranges((D("4"), D("16"), 1)), D("8"), granularity="POWERSOF2"),
     auto(
-        ranges((D("6.742851245919004137586305494278000E+5999"),
-                D("1.348570249183800827517261098855600E+6000"), 1)),
-        D("1E+6000"), granularity="POWERSOF2",
+        ranges(
+            (
+                D("6.742851245919004137586305494278000E+5999"),
+                D("1.348570249183800827517261098855600E+6000"),
+                1,
+            )
+        ),
+        D("1E+6000"),
+        granularity="POWERSOF2",
     ),
     auto(ranges((8.98846567431158e307, INFINITY, 1)), 1e308, granularity="POWERSOF2"),
     auto(ranges((INFINITY, INFINITY, 1)), INFINITY, granularity="POWERSOF2"),

@@ -564,10 +564,7 @@ def nested(depth: int) -> Doc:
     return stage
 
 
-LOOKUP += [
-    case(L, [], [nested(20)], []),
-    case(L, [], [nested(21)], Fails(232)),
-]
+LOOKUP += [case(L, [], [nested(20)], []), case(L, [], [nested(21)], Fails(232))]
 
 G = "graphLookup"
 STAFF: list[Doc] = [

@@ -42,8 +42,13 @@ def found(cluster: Cluster, name: str, db: str = "db") -> list[Doc]:
 def test_inline(cluster: Cluster) -> None:
     assert run(cluster, {"inline": 1})["results"] == EXPECTED
     chosen = run(
-        cluster, {"inline": 1}, query={"v": {"$gte": 10}}, sort={"v": -1}, limit=8,
-        finalize="function(key, value) { return {total: value * factor}; }", scope={"factor": 10},
+        cluster,
+        {"inline": 1},
+        query={"v": {"$gte": 10}},
+        sort={"v": -1},
+        limit=8,
+        finalize="function(key, value) { return {total: value * factor}; }",
+        scope={"factor": 10},
     )["results"]
     assert chosen == [
         {"_id": float(a), "value": {"total": 10.0 * sum(n for n in range(32, 40) if n % 4 == a)}}

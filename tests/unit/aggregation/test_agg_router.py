@@ -191,21 +191,41 @@ def test_a_group_of_one_shard_alone_is_finished_by_scripts(cluster: Cluster) -> 
 
 def test_functions_run_on_the_shards_and_on_the_router(cluster: Cluster, spread: str) -> None:
     def double(field: str) -> Doc:
-        return {"$function": {
-            "body": "function(v) { return v * 2; }", "args": [field], "lang": "js"}}
+        return {
+            "$function": {"body": "function(v) { return v * 2; }", "args": [field], "lang": "js"}
+        }
 
-    found = cluster.aggregate(spread, [
-        {"$match": {"$expr": {"$lt": [double("$v"), 60]}}},
-        {"$set": {"d": double("$v")}},
-        {"$group": {"_id": None, "s": {"$sum": "$d"}}},
-        {"$set": {"s2": double("$s")}},
-    ])
+    found = cluster.aggregate(
+        spread,
+        [
+            {"$match": {"$expr": {"$lt": [double("$v"), 60]}}},
+            {"$set": {"d": double("$v")}},
+            {"$group": {"_id": None, "s": {"$sum": "$d"}}},
+            {"$set": {"s2": double("$s")}},
+        ],
+    )
     assert found == [{"_id": None, "s": 870.0, "s2": 1740.0}]
-    assert refused(cluster, spread, [
-        {"$group": {"_id": None}},
-        {"$set": {"x": {"$function": {
-            "body": "function() { throw 'no'; }", "args": [], "lang": "js"}}}},
-    ]) == 139
+    assert (
+        refused(
+            cluster,
+            spread,
+            [
+                {"$group": {"_id": None}},
+                {
+                    "$set": {
+                        "x": {
+                            "$function": {
+                                "body": "function() { throw 'no'; }",
+                                "args": [],
+                                "lang": "js",
+                            }
+                        }
+                    }
+                },
+            ],
+        )
+        == 139
+    )
 
 
 # Memory
@@ -240,15 +260,13 @@ def test_the_routers_part_spills(cluster: Cluster, spread: str, stage: Doc) -> N
 
 
 def test_out_keeps_what_the_old_collection_was(cluster: Cluster, spread: str) -> None:
-    cluster.command({
-        "create": "kept", "validator": {"v": {"$gte": 0}}, "collation": CI,
-    })
+    cluster.command({"create": "kept", "validator": {"v": {"$gte": 0}}, "collation": CI})
     cluster.command({"createIndexes": "kept", "indexes": [{"key": {"v": 1}, "name": "v_1"}]})
     assert cluster.aggregate(spread, [{"$out": "kept"}]) == []
     assert cluster.command({"count": "kept"})["n"] == len(cluster.documents(spread))
-    (row,) = cluster.command(
-        {"listCollections": 1, "filter": {"name": "kept"}}
-    )["cursor"]["firstBatch"]
+    (row,) = cluster.command({"listCollections": 1, "filter": {"name": "kept"}})["cursor"][
+        "firstBatch"
+    ]
     assert row["options"]["validator"] == {"v": {"$gte": 0}}
     assert row["options"]["collation"]["strength"] == 1
     listed = cluster.command({"listIndexes": "kept"})["cursor"]["firstBatch"]
@@ -279,9 +297,9 @@ def test_out_to_a_time_series_collection(cluster: Cluster, spread: str) -> None:
     pipeline: list[Doc] = [{"$project": {"at": at, "m": "$a"}}, stage]
     for _ in range(2):
         assert cluster.aggregate(spread, pipeline) == []
-    (row,) = cluster.command(
-        {"listCollections": 1, "filter": {"name": "series"}}
-    )["cursor"]["firstBatch"]
+    (row,) = cluster.command({"listCollections": 1, "filter": {"name": "series"}})["cursor"][
+        "firstBatch"
+    ]
     assert row["type"] == "timeseries"
     assert len(cluster.documents("series")) == len(cluster.documents(spread))
     other = {"$out": {"db": "db", "coll": "series", "timeseries": {"timeField": "t"}}}
@@ -321,8 +339,11 @@ def test_merge_leaves_ids_alone(cluster: Cluster, spread: str, source: str) -> N
         with pytest.raises(MongoError, match="did you attempt to modify the _id") as caught:
             cluster.aggregate(name, [stage])
         assert caught.value.code == 66
-    without: list[Doc] = [{"$unset": "_id"}, {"$set": {"n": 1}}, {"$merge": {
-        "into": target, "on": "k"}}]
+    without: list[Doc] = [
+        {"$unset": "_id"},
+        {"$set": {"n": 1}},
+        {"$merge": {"into": target, "on": "k"}},
+    ]
     assert cluster.documents(target) == [{"_id": 2, "k": 7}]
     cluster.aggregate(name, without)
     assert cluster.documents(target) == [{"_id": 2, "k": 7, "n": 1}]
@@ -387,9 +408,9 @@ def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
     cluster: Cluster, pipeline: list[Doc]
 ) -> None:
     with pytest.raises(MongoError) as caught:
-        cluster.command({
-            "aggregate": 1, "pipeline": pipeline, "cursor": {}, "maxTimeMS": Int64(150),
-        })
+        cluster.command(
+            {"aggregate": 1, "pipeline": pipeline, "cursor": {}, "maxTimeMS": Int64(150)}
+        )
     assert caught.value.code == 50
     names = cluster.command({"listCollections": 1, "nameOnly": True})["cursor"]["firstBatch"]
     assert not [row for row in names if row["name"].startswith("tmp.agg_out")]
@@ -398,14 +419,24 @@ def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
 def test_waiting_for_a_shard_ends_with_the_time_limit(cluster: Cluster, spread: str) -> None:
     """The shards' work is cut short, too, and leaves no cursor."""
     cluster.fill(spread, [{"_id": n, "v": n} for n in range(60)])
-    slow = {"$expr": {"$function": {
-        "body": "function() { for (let i = 0; i < 3e6; i++) {} return true; }", "args": [],
-        "lang": "js"}}}
+    slow = {
+        "$expr": {
+            "$function": {
+                "body": "function() { for (let i = 0; i < 3e6; i++) {} return true; }",
+                "args": [],
+                "lang": "js",
+            }
+        }
+    }
     with pytest.raises(MongoError) as caught:
-        cluster.command({
-            "aggregate": spread, "pipeline": [{"$match": slow}, {"$group": {"_id": None}}],
-            "cursor": {}, "maxTimeMS": Int64(200),
-        })
+        cluster.command(
+            {
+                "aggregate": spread,
+                "pipeline": [{"$match": slow}, {"$group": {"_id": None}}],
+                "cursor": {},
+                "maxTimeMS": Int64(200),
+            }
+        )
     assert caught.value.code == 50
     for member in cluster.cluster.shards.values():
         assert not member.cursors.open
@@ -413,10 +444,14 @@ def test_waiting_for_a_shard_ends_with_the_time_limit(cluster: Cluster, spread: 
 
 def test_a_cursor_of_the_router_keeps_its_time_limit(cluster: Cluster, spread: str) -> None:
     cluster.fill(spread, [{"_id": n, "v": n} for n in range(60)])
-    reply = cluster.command({
-        "aggregate": spread, "pipeline": [{"$sort": {"v": 1}}], "cursor": {"batchSize": 2},
-        "maxTimeMS": Int64(60_000),
-    })
+    reply = cluster.command(
+        {
+            "aggregate": spread,
+            "pipeline": [{"$sort": {"v": 1}}],
+            "cursor": {"batchSize": 2},
+            "maxTimeMS": Int64(60_000),
+        }
+    )
     cursor = cluster.cluster.router.cursors.open[reply["cursor"]["id"]]
     assert cursor.seconds_left is not None
     cursor.seconds_left = 0.0

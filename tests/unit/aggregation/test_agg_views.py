@@ -18,10 +18,14 @@ CI = {"locale": "en", "strength": 1}
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     running = Cluster(3 if request.param else 1)
     base = running.collection("base", request.param)
-    running.fill(base, [
-        {"_id": n, "a": n % 3, "s": "Aab"[n % 3], "t": [n % 2, "x"], "q": {"z": [{"y": n % 4}]}}
-        for n in range(12)
-    ] + [{"_id": 99, "a": 1, "t": None}])
+    running.fill(
+        base,
+        [
+            {"_id": n, "a": n % 3, "s": "Aab"[n % 3], "t": [n % 2, "x"], "q": {"z": [{"y": n % 4}]}}
+            for n in range(12)
+        ]
+        + [{"_id": 99, "a": 1, "t": None}],
+    )
     running.command({"create": "v", "viewOn": base, "pipeline": [{"$match": {"a": {"$gt": 0}}}]})
     running.command({"create": "v2", "viewOn": "v", "pipeline": [{"$unset": "t"}]})
     for name, stage in (
@@ -89,16 +93,31 @@ def test_views_over_many_shards_are_joined_whole(cluster: Cluster, source: str) 
     joined = {"from": "v", "localField": "a", "foreignField": "a", "as": "m"}
     (doc,) = cluster.aggregate(name, [*one, {"$lookup": joined}])
     assert sorted(found["_id"] for found in doc["m"]) == [1, 4, 7, 10, 99]
-    (doc,) = cluster.aggregate(name, [*one, {"$lookup": {
-        "from": "v", "as": "m", "pipeline": [{"$count": "n"}]}}])
+    (doc,) = cluster.aggregate(
+        name, [*one, {"$lookup": {"from": "v", "as": "m", "pipeline": [{"$count": "n"}]}}]
+    )
     assert doc["m"] == [{"n": 9}]
     assert cluster.aggregate(name, [*one, {"$unionWith": "v2"}, {"$count": "n"}]) == [{"n": 10}]
-    (doc,) = cluster.aggregate(name, [*one, {"$graphLookup": {
-        "from": "v", "startWith": "$a", "connectFromField": "_id", "connectToField": "a",
-        "as": "m"}}])
+    (doc,) = cluster.aggregate(
+        name,
+        [
+            *one,
+            {
+                "$graphLookup": {
+                    "from": "v",
+                    "startWith": "$a",
+                    "connectFromField": "_id",
+                    "connectToField": "a",
+                    "as": "m",
+                }
+            },
+        ],
+    )
     assert sorted(found["_id"] for found in doc["m"]) == [1, 4, 7, 10, 99]
-    (doc,) = cluster.aggregate(name, [*one, {"$lookup": {"from": "joining", "as": "m", "pipeline": [
-        {"$sort": {"_id": 1}}]}}])
+    (doc,) = cluster.aggregate(
+        name,
+        [*one, {"$lookup": {"from": "joining", "as": "m", "pipeline": [{"$sort": {"_id": 1}}]}}],
+    )
     assert [len(found["m"]) for found in doc["m"]] == [5, 0]
 
 
@@ -128,11 +147,15 @@ def test_stages_about_a_collection(cluster: Cluster, stage: Doc) -> None:
     source, about = cluster.collection("one", ""), cluster.collection("told", "")
     cluster.fill(about, [{"_id": n} for n in range(3)])
     cluster.index(about, {"k": 1})
-    found = cluster.aggregate(source, [
-        {"$lookup": {"from": about, "pipeline": [stage], "as": "m"}}, {"$limit": 1}])
+    found = cluster.aggregate(
+        source, [{"$lookup": {"from": about, "pipeline": [stage], "as": "m"}}, {"$limit": 1}]
+    )
     rows = found[0]["m"] if found else []
-    assert [row["count"] for row in rows] == [3] if "$collStats" in stage else (
-        [row["name"] for row in rows] == ["_id_", "k"])
+    assert (
+        [row["count"] for row in rows] == [3]
+        if "$collStats" in stage
+        else ([row["name"] for row in rows] == ["_id_", "k"])
+    )
 
 
 @pytest.mark.parametrize(("command", "code"), [

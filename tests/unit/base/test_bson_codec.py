@@ -85,11 +85,7 @@ def code_of(raw: bytes) -> int:
         (0x0C, string(b"db.c") + b"\1" * 12, DBPointer("db.c", ObjectId(b"\1" * 12))),
         (0x0D, string(b"f()"), JavaScript("f()")),
         (0x0E, string(b"s"), Symbol("s")),
-        (
-            0x0F,
-            struct.pack("<i", 4 + 8 + 5) + string(b"f()") + document(),
-            JavaScript("f()", {}),
-        ),
+        (0x0F, struct.pack("<i", 4 + 8 + 5) + string(b"f()") + document(), JavaScript("f()", {})),
         (0x10, struct.pack("<i", -1), -1),
         (0x12, struct.pack("<q", 1), Int64(1)),
     ],

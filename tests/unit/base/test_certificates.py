@@ -19,13 +19,16 @@ def der(issued: trustme.LeafCert) -> bytes:
     return ssl.PEM_cert_to_DER_cert(issued.cert_chain_pems[0].bytes().decode())
 
 
-@pytest.mark.parametrize(("name", "written"), [
-    ("ada", "ada"),
-    ('ada, "the" first+ü #', '\\ada\\, \\"the\\" first\\+\\C3\\BC #'.removeprefix("\\")),
-    ("#1 <a;b\\c>", "\\#1 \\<a\\;b\\\\c\\>"),
-    (" ada ", "\\ ada\\ "),
-    ("Ω", "\\CE\\A9"),
-])
+@pytest.mark.parametrize(
+    ("name", "written"),
+    [
+        ("ada", "ada"),
+        ('ada, "the" first+ü #', '\\ada\\, \\"the\\" first\\+\\C3\\BC #'.removeprefix("\\")),
+        ("#1 <a;b\\c>", "\\#1 \\<a\\;b\\\\c\\>"),
+        (" ada ", "\\ ada\\ "),
+        ("Ω", "\\CE\\A9"),
+    ],
+)
 def test_names_as_mongodb_writes_them(name: str, written: str) -> None:
     issued = trustme.CA().issue_cert(
         "localhost", common_name=name, organization_name="psdb", organization_unit_name="staff"
@@ -38,12 +41,14 @@ def test_names_as_mongodb_writes_them(name: str, written: str) -> None:
 
 def test_parts_with_several_attributes_and_unknown_ones() -> None:
     attribute = x509.NameAttribute
-    name = x509.Name([
-        x509.RelativeDistinguishedName([attribute(NameOID.DOMAIN_COMPONENT, "com")]),
-        x509.RelativeDistinguishedName([
-            attribute(NameOID.COMMON_NAME, "ada"), attribute(NameOID.PSEUDONYM, "a"),
-        ]),
-    ])
+    name = x509.Name(
+        [
+            x509.RelativeDistinguishedName([attribute(NameOID.DOMAIN_COMPONENT, "com")]),
+            x509.RelativeDistinguishedName(
+                [attribute(NameOID.COMMON_NAME, "ada"), attribute(NameOID.PSEUDONYM, "a")]
+            ),
+        ]
+    )
     whole = read_certificate(_with_subject(name))
     assert name_of(whole.subject) in ("CN=ada+2.5.4.65=a,DC=com", "2.5.4.65=a+CN=ada,DC=com")
 
@@ -56,7 +61,10 @@ def _with_subject(name: x509.Name) -> bytes:
 
     key = ec.generate_private_key(ec.SECP256R1())
     made = x509.CertificateBuilder(
-        issuer_name=name, subject_name=name, public_key=key.public_key(), serial_number=1,
+        issuer_name=name,
+        subject_name=name,
+        public_key=key.public_key(),
+        serial_number=1,
         not_valid_before=datetime(2020, 1, 1, tzinfo=UTC),
         not_valid_after=datetime(2049, 1, 1, tzinfo=UTC),
     ).sign(key, hashes.SHA256())

@@ -119,8 +119,7 @@ def test_what_documents_cannot_hold_survives(raw: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "text",
-    ["no dollar $", "$", "\x01$a", "\t$x", "\n$ref", "$ref", "\x7f\xf0"],
+    "text", ["no dollar $", "$", "\x01$a", "\t$x", "\n$ref", "$ref", "\x7f\xf0"]
 )
 def test_dollars_in_text_need_no_exact_form(text: str) -> None:
     assert line_of({"a": text, "b": [text], "n": -1}).startswith(b'{"a":')

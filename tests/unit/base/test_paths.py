@@ -76,10 +76,7 @@ def test_values_along(doc: dict[str, Any], path: str, values: list[Any]) -> None
 
 @pytest.mark.parametrize(
     ("doc", "path", "values"),
-    [
-        ({"a": [1, 2]}, "a", [[1, 2]]),
-        ({"a": [{"b": [1]}, {"b": 2}]}, "a.b", [[1], 2]),
-    ],
+    [({"a": [1, 2]}, "a", [[1, 2]]), ({"a": [{"b": [1]}, {"b": 2}]}, "a.b", [[1], 2])],
 )
 def test_leaf_arrays_as_they_are(doc: dict[str, Any], path: str, values: list[Any]) -> None:
     assert paths.values_along(doc, paths.split(path), expand_leaf=False) == values

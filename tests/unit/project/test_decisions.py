@@ -41,7 +41,10 @@ def references(text: str) -> list[tuple[str, str]]:
 def test_references_lead_to_the_decision_they_name() -> None:
     done = subprocess.run(
         ["git", "ls-files", "--cached", "--others", "--exclude-standard"],
-        cwd=ROOT, capture_output=True, text=True, check=False,
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     if done.returncode:
         pytest.skip("not a git checkout")

@@ -18,27 +18,45 @@ PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 
 # What is banned, and the modules that own it.
 REAL_WORLD = {
-    "lib/psdb_world/descriptors.py", "lib/psdb_world/faults.py",
-    "lib/psdb_world/heaps.py", "lib/psdb_world/keepalive.py", "lib/psdb_world/lifeline.py",
-    "lib/psdb_world/liveness.py", "lib/psdb_world/log_writer.py", "lib/psdb_world/real.py",
-    "lib/psdb_world/tls_listener.py", "lib/psdb_world/worker.py",
+    "lib/psdb_world/descriptors.py",
+    "lib/psdb_world/faults.py",
+    "lib/psdb_world/heaps.py",
+    "lib/psdb_world/keepalive.py",
+    "lib/psdb_world/lifeline.py",
+    "lib/psdb_world/liveness.py",
+    "lib/psdb_world/log_writer.py",
+    "lib/psdb_world/real.py",
+    "lib/psdb_world/tls_listener.py",
+    "lib/psdb_world/worker.py",
 }
 PROCESS = {
-    "lib/psdb_server/diagnostics/host_info.py", "lib/psdb_server/diagnostics/process_info.py", "psdb/launch/fork_server.py",
-    "psdb/container/entrypoint.py", "psdb/container/user.py", "psdb/tools/ping.py", "psdb/launch/serve.py",
+    "lib/psdb_server/diagnostics/host_info.py",
+    "lib/psdb_server/diagnostics/process_info.py",
+    "psdb/launch/fork_server.py",
+    "psdb/container/entrypoint.py",
+    "psdb/container/user.py",
+    "psdb/tools/ping.py",
+    "psdb/launch/serve.py",
     "psdb/launch/supervisor.py",
 }
 TESTS = {  # they hold up servers for the tests of others, in a folder that ends with them
-    "psdb/testing/control.py", "psdb/testserver/command.py", "psdb/testserver/deployment.py",
-    "psdb/testserver/ports.py", "psdb/testserver/run.py", "psdb/testserver/service.py",
+    "psdb/testing/control.py",
+    "psdb/testserver/command.py",
+    "psdb/testserver/deployment.py",
+    "psdb/testserver/ports.py",
+    "psdb/testserver/run.py",
+    "psdb/testserver/service.py",
 }
 DASHBOARD = {f"psdb/dashboard/{name}.py" for name in ("command", "server_watch", "visits", "watch")}
 """It is no server of data: threads of its own ask the cluster, in real time."""
-SYNC = {f"psdb/sync/{name}.py" for name in (
-    "command", "comparing", "following", "job", "running", "showing", "transfer",
-)}
+SYNC = {
+    f"psdb/sync/{name}.py"
+    for name in ("command", "comparing", "following", "job", "running", "showing", "transfer")
+}
 """A client of two deployments, with threads and a folder of its own."""
-CLIENTS = {"psdb/tools/initiate.py", "psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
+CLIENTS = (
+    {"psdb/tools/initiate.py", "psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
+)
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a program of its own
 """Programs that ask running servers from outside: they wait in real time."""
 BANNED_CALLS = {
@@ -51,8 +69,12 @@ BANNED_CALLS = {
     "print": set(),
     "random.random": set(),
     "time.monotonic": REAL_WORLD | CLIENTS,
-    "time.sleep": CLIENTS | SCRIPTS | {  # on threads of their own
-        "lib/psdb_world/descriptors.py", "lib/psdb_world/faults.py", "lib/psdb_world/lifeline.py",
+    "time.sleep": CLIENTS
+    | SCRIPTS
+    | {  # on threads of their own
+        "lib/psdb_world/descriptors.py",
+        "lib/psdb_world/faults.py",
+        "lib/psdb_world/lifeline.py",
         "lib/psdb_world/log_writer.py",
     },
     "time.time": REAL_WORLD | SYNC,
@@ -61,7 +83,12 @@ BANNED_CALLS = {
 }
 BANNED_IMPORTS = {
     "gc": {"lib/psdb_world/collector.py"},
-    "os": REAL_WORLD | PROCESS | SCRIPTS | SYNC | TESTS | {"psdb/launch/first_user.py", "psdb/cli/options.py"},
+    "os": REAL_WORLD
+    | PROCESS
+    | SCRIPTS
+    | SYNC
+    | TESTS
+    | {"psdb/launch/first_user.py", "psdb/cli/options.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},
     "secrets": REAL_WORLD | SYNC,
@@ -142,7 +169,8 @@ def test_the_outside_is_reached_through_the_world_only() -> None:
                     wrong.append(f"{name}:{node.lineno} calls {called}")
             elif isinstance(node, ast.Import):
                 wrong += [
-                    f"{name}:{node.lineno} imports {alias.name}" for alias in node.names
+                    f"{name}:{node.lineno} imports {alias.name}"
+                    for alias in node.names
                     if name not in BANNED_IMPORTS.get(alias.name.split(".")[0], {name})
                 ]
             elif isinstance(node, ast.ImportFrom):
@@ -161,7 +189,5 @@ def test_tables_are_sorted(module: str, table: str) -> None:
 
 def test_no_leftovers() -> None:
     marks = ("TO" + "DO", "FIX" + "ME", "X" * 3)
-    wrong = [
-        f"{name}: {mark}" for name, text in sources() for mark in marks if f" {mark}" in text
-    ]
+    wrong = [f"{name}: {mark}" for name, text in sources() for mark in marks if f" {mark}" in text]
     assert not wrong, "\n".join(wrong)

@@ -18,18 +18,32 @@ PUBLIC = {"psdb.pytest_plugin", "psdb.testing.deployments"}
 """What is there for the tests of others."""
 KEPT = {
     # asyncio and ctypes call these.
-    "_asyncio_future_blocking", "connection_lost", "connection_made", "data_received",
-    "eof_received", "get_loop", "pause_writing", "resume_writing",
-    "_fields_", "argtypes", "restype",
+    "_asyncio_future_blocking",
+    "connection_lost",
+    "connection_made",
+    "data_received",
+    "eof_received",
+    "get_loop",
+    "pause_writing",
+    "resume_writing",
+    "_fields_",
+    "argtypes",
+    "restype",
     # http.server does.
-    "close_connection", "daemon_threads", "do_GET", "do_POST", "log_message", "protocol_version",
+    "close_connection",
+    "daemon_threads",
+    "do_GET",
+    "do_POST",
+    "log_message",
+    "protocol_version",
     "version_string",
     # Lines for developers, which no component writes yet; its verbosity can be set.
     "debug",
     # It is there for the room that it takes.
     "_padding",
     # ssl reads these.
-    "check_hostname", "verify_flags",
+    "check_hostname",
+    "verify_flags",
     # A login will.
     "needs",
 }
@@ -45,16 +59,16 @@ class Module:
         self.own: set[str] = set()
         self.imported: set[tuple[str, str]] = set()
         self.attributes: set[str] = set()
-        self.members = [
-            one for node in ast.walk(tree) for one in self.look_at(node)
-        ]
+        self.members = [one for node in ast.walk(tree) for one in self.look_at(node)]
         self.globals = [one for node in tree.body for one in named(node)]
         self.own |= exported(tree)
         if path.name == "__init__.py":
             self.globals += [
-                (node.lineno, alias.asname or alias.name) for node in tree.body
+                (node.lineno, alias.asname or alias.name)
+                for node in tree.body
                 if isinstance(node, ast.ImportFrom)
-                for alias in node.names if node.module != "__future__"
+                for alias in node.names
+                if node.module != "__future__"
             ]
 
     def look_at(self, node: ast.AST) -> Iterator[tuple[int, str]]:
@@ -76,8 +90,12 @@ class Module:
 
 def exported(tree: ast.Module) -> set[str]:
     """Return what `__all__` says."""
-    lists = [node.value for node in tree.body if isinstance(node, ast.Assign)
-             and [getattr(one, "id", None) for one in node.targets] == ["__all__"]]
+    lists = [
+        node.value
+        for node in tree.body
+        if isinstance(node, ast.Assign)
+        and [getattr(one, "id", None) for one in node.targets] == ["__all__"]
+    ]
     return {name for one in lists for name in ast.literal_eval(one)}
 
 
@@ -105,11 +123,13 @@ def test_every_name_is_used() -> None:
         known = module.own | attributes | KEPT
         unused = {one for one in module.members if one[1] not in known}
         unused |= {
-            one for one in module.globals
+            one
+            for one in module.globals
             if one[1] not in known and (module.name, one[1]) not in imported
         }
         wrong += [
-            f"{module.path}:{line} {name}" for line, name in sorted(unused)
+            f"{module.path}:{line} {name}"
+            for line, name in sorted(unused)
             if not name.startswith("__")
         ]
     assert not wrong, "\n".join(wrong)

@@ -226,19 +226,13 @@ QUANTILES: list[Case] = [
         "$percentile",
         {},
         {"$percentile": 1},
-        Err(
-        7436200,
-        "specification must be an object; found $percentile: 1",
-    ),
+        Err(7436200, "specification must be an object; found $percentile: 1"),
     ),
     (
         "$median",
         {},
         {"$median": [1]},
-        Err(
-        7436201,
-        "specification must be an object; found $median: [ 1 ]",
-    ),
+        Err(7436201, "specification must be an object; found $median: [ 1 ]"),
     ),
     (
         "$median",

@@ -144,8 +144,7 @@ def check_laws(expression: Any, doc: dict[str, Any]) -> None:
 
 
 relaxed = settings(
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+    deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
 
 

@@ -81,18 +81,8 @@ BOOLEAN: list[Case] = [
 ]
 
 COND: list[Case] = [
-    (
-        "$cond",
-        {"qty": 300},
-        {"$cond": {"if": {"$gte": ["$qty", 250]}, "then": 30, "else": 20}},
-        30,
-    ),
-    (
-        "$cond",
-        {"qty": 200},
-        {"$cond": {"if": {"$gte": ["$qty", 250]}, "then": 30, "else": 20}},
-        20,
-    ),
+    ("$cond", {"qty": 300}, {"$cond": {"if": {"$gte": ["$qty", 250]}, "then": 30, "else": 20}}, 30),
+    ("$cond", {"qty": 200}, {"$cond": {"if": {"$gte": ["$qty", 250]}, "then": 30, "else": 20}}, 20),
     ("$cond", {"qty": 200}, {"$cond": [{"$gte": ["$qty", 250]}, 30, 20]}, 20),
     ("$cond", {"a": 1, "z": 0}, {"$cond": ["$a", 1, {"$divide": [1, "$z"]}]}, 1),
     ("$cond", {"a": 0, "z": 0}, {"$cond": ["$a", 1, {"$divide": [1, "$z"]}]}, Err(2)),

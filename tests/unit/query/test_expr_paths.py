@@ -45,22 +45,37 @@ CASES: list[Case] = [
     ("DBRef", {"r": {"$id": 7, "$ref": "c", "$db": "d"}}, ["$r.$ref", "$r.$db"], ["c", "d"]),
     ("field path", {}, "$", Err(16872, "'$' by itself is not a valid FieldPath")),
     ("field path", {}, "$a.", Err(40353, "FieldPath must not end with a '.'.")),
-    ("field path", {}, "$.a", Err(
-        15998,
-        "Consider using $getField or $setField for a field path with '.' or '$'. :: "
-        "caused by :: FieldPath field names may not be empty strings.",
-    )),
-    ("field path", {}, "$a..b", Err(
-        15998,
-        "Consider using $getField or $setField for a field path with '.' or '$'. :: "
-        "caused by :: FieldPath field names may not be empty strings.",
-    )),
+    (
+        "field path",
+        {},
+        "$.a",
+        Err(
+            15998,
+            "Consider using $getField or $setField for a field path with '.' or '$'. :: "
+            "caused by :: FieldPath field names may not be empty strings.",
+        ),
+    ),
+    (
+        "field path",
+        {},
+        "$a..b",
+        Err(
+            15998,
+            "Consider using $getField or $setField for a field path with '.' or '$'. :: "
+            "caused by :: FieldPath field names may not be empty strings.",
+        ),
+    ),
     ("field path", {}, "$.", Err(40353)),
-    ("field path", {}, "$a.$b", Err(
-        16410,
-        "Consider using $getField or $setField for a field path with '.' or '$'. :: "
-        "caused by :: FieldPath field names may not start with '$', given '$b'.",
-    )),
+    (
+        "field path",
+        {},
+        "$a.$b",
+        Err(
+            16410,
+            "Consider using $getField or $setField for a field path with '.' or '$'. :: "
+            "caused by :: FieldPath field names may not start with '$', given '$b'.",
+        ),
+    ),
     ("field path", {}, "$a\0b", Err(16411)),
     ("strings", {"a": 1}, "a", "a"),
     ("strings", {"a": 1}, "", ""),
@@ -85,10 +100,12 @@ CASES: list[Case] = [
     ("variables", {}, "$$x.y.z", Err(17276, "Use of undefined variable: x")),
     ("variables", {}, "$$", Err(9, "empty variable names are not allowed")),
     ("variables", {}, "$$.a", Err(9, "empty variable names are not allowed")),
-    ("variables", {}, "$$1", Err(
-        9,
-        "'1' starts with an invalid character for a user variable name",
-    )),
+    (
+        "variables",
+        {},
+        "$$1",
+        Err(9, "'1' starts with an invalid character for a user variable name"),
+    ),
     (
         "variables",
         {},
@@ -106,17 +123,27 @@ CASES: list[Case] = [
     ("expression object", {}, {"x": "$missing"}, {}),
     ("expression object", {}, {"x": None}, {"x": None}),
     ("expression object", {"a": 1}, {"x": [{"y": "$a"}, "$b"]}, {"x": [{"y": 1}, None]}),
-    ("expression object", {}, {"a": 1, "$b": 2}, Err(
-        16410,
-        "Consider using $getField or $setField for a field path with '.' or '$'. :: "
-        "caused by :: FieldPath field names may not start with '$', given '$b'.",
-    )),
+    (
+        "expression object",
+        {},
+        {"a": 1, "$b": 2},
+        Err(
+            16410,
+            "Consider using $getField or $setField for a field path with '.' or '$'. :: "
+            "caused by :: FieldPath field names may not start with '$', given '$b'.",
+        ),
+    ),
     ("expression object", {}, {"a.b": 1}, Err(16412)),
-    ("expression object", {}, {"": 1}, Err(
-        15998,
-        "Consider using $getField or $setField for a field path with '.' or '$'. :: "
-        "caused by :: FieldPath field names may not be empty strings.",
-    )),
+    (
+        "expression object",
+        {},
+        {"": 1},
+        Err(
+            15998,
+            "Consider using $getField or $setField for a field path with '.' or '$'. :: "
+            "caused by :: FieldPath field names may not be empty strings.",
+        ),
+    ),
     ("expression object", {}, {"a\0": 1}, Err(16411)),
     ("expression array", {"a": 1}, ["$a", "$b", 3], [1, None, 3]),
     ("expression array", {}, [], []),
@@ -134,10 +161,10 @@ CASES: list[Case] = [
         {},
         {"$add": [1], "$subtract": [1, 2]},
         Err(
-        15983,
-        "An object representing an expression must have exactly one field: { $add: [ 1 ],"
-        " $subtract: [ 1, 2 ] }",
-    ),
+            15983,
+            "An object representing an expression must have exactly one field: { $add: [ 1 ],"
+            " $subtract: [ 1, 2 ] }",
+        ),
     ),
     ("operators", {}, {"$add": [1], "x": 1}, Err(15983)),
     ("operators", {}, {"$top": {}}, Err(238, "The expression '$top' is not supported")),
@@ -182,12 +209,7 @@ CASES: list[Case] = [
     ),
     ("$let", {}, {"$let": {"vars": {}, "in": 1}}, 1),
     ("$let", {}, {"$let": {"vars": {"low": 1, "high": "$$low"}, "in": "$$high"}}, Err(17276)),
-    (
-        "$let",
-        {},
-        {"$let": {"vars": {"x": 1}, "in": {"$let": {"vars": {"x": 2}, "in": "$$x"}}}},
-        2,
-    ),
+    ("$let", {}, {"$let": {"vars": {"x": 1}, "in": {"$let": {"vars": {"x": 2}, "in": "$$x"}}}}, 2),
     (
         "$let",
         {},

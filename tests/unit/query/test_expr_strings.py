@@ -444,7 +444,7 @@ SPLIT = [
         ),
         ("abc", "", Err(40087, "$split requires a non-empty separator")),
         ("abc", Err(16020)),
-    ),
+    )
 ]
 
 
@@ -555,8 +555,13 @@ TOO_LONG: list[Any] = [
     {"$replaceAll": {"input": "$a", "find": "x", "replacement": "xx"}},
     {"$replaceAll": {"input": "$a", "find": "", "replacement": "x"}},
     {"$replaceOne": {"input": "$a", "find": "x", "replacement": "$long"}},
-    {"$reduce": {"input": ["$a", "$a"], "initialValue": "",
-                 "in": {"$concat": ["$$value", "$$this"]}}},
+    {
+        "$reduce": {
+            "input": ["$a", "$a"],
+            "initialValue": "",
+            "in": {"$concat": ["$$value", "$$this"]},
+        }
+    },
     {"$convert": {"input": "$binary", "to": "string", "format": "hex"}},
     {"$convert": {"input": "$binary", "to": "string", "format": "base64"}},
     {"$toUpper": "x" * 2 * HALF},
@@ -566,7 +571,9 @@ TOO_LONG: list[Any] = [
 @pytest.mark.parametrize("expression", TOO_LONG, ids=lambda found: next(iter(found)))
 def test_no_string_is_as_long_as_a_document(expression: Any) -> None:
     document = {
-        "a": "x" * HALF, "long": "x" * (HALF + 1), "umlauts": "ü" * (HALF // 2),
+        "a": "x" * HALF,
+        "long": "x" * (HALF + 1),
+        "umlauts": "ü" * (HALF // 2),
         "binary": b"x" * (2 * HALF // 4 * 3),
     }
     assert run(document, expression).code == 16493

@@ -15,12 +15,16 @@ from support.agg_world import run_pipeline
 
 STEPS = {"$range": [0, 40]}
 BOMBS: list[Any] = [
-    {"$reduce": {"input": STEPS, "initialValue": [1, 2],
-                 "in": {"$concatArrays": ["$$value", "$$value"]}}},
+    {
+        "$reduce": {
+            "input": STEPS,
+            "initialValue": [1, 2],
+            "in": {"$concatArrays": ["$$value", "$$value"]},
+        }
+    },
     {"$reduce": {"input": STEPS, "initialValue": 1, "in": {"a": "$$value", "b": "$$value"}}},
     {"$reduce": {"input": STEPS, "initialValue": 1, "in": ["$$value", "$$value"]}},
-    {"$reduce": {"input": STEPS, "initialValue": "ab",
-                 "in": {"$concat": ["$$value", "$$value"]}}},
+    {"$reduce": {"input": STEPS, "initialValue": "ab", "in": {"$concat": ["$$value", "$$value"]}}},
     {"$size": {"$range": [0, 2_000_000_000]}},
 ]
 
@@ -34,8 +38,13 @@ def test_a_value_that_fits_no_document_is_refused(spec: Any) -> None:
 
 
 def test_ordinary_loops_are_not() -> None:
-    spec = {"$reduce": {"input": {"$range": [0, 1000]}, "initialValue": [],
-                        "in": {"$concatArrays": ["$$value", ["$$this"]]}}}
+    spec = {
+        "$reduce": {
+            "input": {"$range": [0, 1000]},
+            "initialValue": [],
+            "in": {"$concatArrays": ["$$value", ["$$this"]]},
+        }
+    }
     assert compile_expression(spec, CompileContext()).evaluate({}, {}) == list(range(1000))
 
 

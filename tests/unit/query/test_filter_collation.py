@@ -148,9 +148,7 @@ def check_order(spec: Spec, row: str, maker: Any) -> None:
 
 
 @needs_icu
-@pytest.mark.parametrize(
-    "case", ORDERS + ICU_ORDERS, ids=lambda case: f"{case[0]} {case[1]}"[:70]
-)
+@pytest.mark.parametrize("case", ORDERS + ICU_ORDERS, ids=lambda case: f"{case[0]} {case[1]}"[:70])
 def test_order(case: tuple[Spec, str]) -> None:
     check_order(*case, lambda found: found.sort_key)
 
@@ -267,11 +265,7 @@ def test_locales(locale: str) -> None:
 
 ERRORS: list[tuple[Any, int, str | None]] = [
     (1, 14, "BSON field 'collation' is the wrong type 'int', expected type 'object'"),
-    (
-        {"strength": 1},
-        40414,
-        "BSON field 'collation.locale' is missing but a required field",
-    ),
+    ({"strength": 1}, 40414, "BSON field 'collation.locale' is missing but a required field"),
     ({"locale": 1}, 14, None),
     ({"locale": "xx"}, 2, "Field 'locale' is invalid in: { locale: \"xx\" }"),
     ({"locale": "EN"}, 2, None),

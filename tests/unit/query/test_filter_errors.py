@@ -218,12 +218,7 @@ ERRORS: list[tuple[str, dict[str, Any], int, str | None]] = [
     ("$all", {"a": {"$all": {"x": 1}}}, 2, "$all needs an array"),
     ("$all", {"a": {"$all": [{"$gt": 1}]}}, 2, "no $ expressions in $all"),
     ("$all", {"a": {"$all": [1, {"$elemMatch": {}}]}}, 2, "no $ expressions in $all"),
-    (
-        "$all",
-        {"a": {"$all": [{"$elemMatch": {}}, 1]}},
-        2,
-        "$all/$elemMatch has to be consistent",
-    ),
+    ("$all", {"a": {"$all": [{"$elemMatch": {}}, 1]}}, 2, "$all/$elemMatch has to be consistent"),
     (
         "$all",
         {"a": {"$all": [{"$elemMatch": {}}, {"x": 1}]}},
@@ -272,12 +267,7 @@ ERRORS: list[tuple[str, dict[str, Any], int, str | None]] = [
     ("$alwaysTrue", {"$alwaysTrue": 0}, 9, "$alwaysTrue must be an integer value of 1"),
     ("$alwaysFalse", {"$alwaysFalse": 2}, 9, "$alwaysFalse must be an integer value of 1"),
     ("$alwaysTrue", {"$alwaysTrue": "1"}, 9, None),
-    (
-        "$sampleRate",
-        {"$sampleRate": "x"},
-        2,
-        "argument to $sampleRate must be a numeric type",
-    ),
+    ("$sampleRate", {"$sampleRate": "x"}, 2, "argument to $sampleRate must be a numeric type"),
     ("$sampleRate", {"$sampleRate": 1.1}, 2, "numeric argument to $sampleRate must be in [0, 1]"),
     ("$sampleRate", {"$sampleRate": NAN}, 2, "numeric argument to $sampleRate must be in [0, 1]"),
     ("$where", {"$where": 1}, 2, "$where got bad type"),

@@ -199,9 +199,7 @@ CASES: list[Case] = [
         {"p.0": {"$all": [1]}},
         {"p": [{}]},
         leaf(
-            {"p.0": {"$all": [1]}},
-            "array did not contain all specified values",
-            consideredValue={},
+            {"p.0": {"$all": [1]}}, "array did not contain all specified values", consideredValue={}
         ),
     ),
     (
@@ -666,9 +664,7 @@ def test_schema_validator(case: Case) -> None:
 def test_a_negated_schema_says_only_that_it_matched() -> None:
     spec = {"$nor": [{"$jsonSchema": {"required": ["p"]}}]}
     expected = clauses(
-        "$nor",
-        "clausesSatisfied",
-        (0, {"operatorName": "$jsonSchema", "reason": "schema matched"}),
+        "$nor", "clausesSatisfied", (0, {"operatorName": "$jsonSchema", "reason": "schema matched"})
     )
     assert exactly(details_of(spec, {"p": 1}), expected)
 

@@ -35,8 +35,7 @@ from support.slices import examples
 from support.strategies import bson_documents, bson_values, plain_documents
 
 relaxed = settings(
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+    deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
 
 # Small worlds, so that filters and documents meet.

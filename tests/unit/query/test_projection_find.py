@@ -511,9 +511,7 @@ META: list[tuple[dict[str, Any], str, set[str], dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize("case", META, ids=lambda case: str(case[0]))
-def test_metadata(
-    case: tuple[dict[str, Any], str, set[str], dict[str, Any]],
-) -> None:
+def test_metadata(case: tuple[dict[str, Any], str, set[str], dict[str, Any]]) -> None:
     spec, kind, needs, expected = case
     projection = compile_projection(spec, CTX)
     assert (projection.kind, projection.needs_meta) == (kind, needs)

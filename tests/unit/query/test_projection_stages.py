@@ -175,12 +175,7 @@ ADD: list[Case] = [
         {"homework": {"$concatArrays": ["$homework", [7]]}},
         {**STUDENT, "homework": [10, 5, 10, 7]},
     ),
-    (
-        "$addFields",
-        CAR,
-        {},
-        CAR,
-    ),
+    ("$addFields", CAR, {}, CAR),
     ("$addFields", CAR, 1, Err(40272, "$addFields specification stage must be an object, got int")),
     ("$addFields", CAR, {"a": 1, "a.b": 2}, Err(40176)),
     ("$addFields", CAR, {"a.b": 1, "a": 2}, Err(40176)),

@@ -35,6 +35,7 @@ class Held:
 
 def work_on(slot: Stubborn, held: Held) -> Callable[[], None]:
     """Return work that ends when it is killed the second time."""
+
     def work() -> None:
         while slot.kills < 2:
             time.sleep(0.001)
@@ -66,9 +67,7 @@ def test_work_that_ends_late_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> 
         gc.enable()
 
 
-def test_work_is_ended_when_whoever_waits_for_that_leaves(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_work_is_ended_when_whoever_waits_for_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its slot serves others when it has ended, not before."""
     slots = RealScripts(1)
     slot = Stubborn(0)

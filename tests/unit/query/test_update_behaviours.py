@@ -111,8 +111,12 @@ CASES: list[Case] = [
         ),
     ),
     case("update/aggregation-pipeline", {"_id": 1, "a": 1}, [{"$project": {"a": 0}}], {"_id": 1}),
-    case("update/aggregation-pipeline", {"_id": 1, "a": 1}, [{"$project": {"_id": 0}}],
-         {"_id": 1, "a": 1}),
+    case(
+        "update/aggregation-pipeline",
+        {"_id": 1, "a": 1},
+        [{"$project": {"_id": 0}}],
+        {"_id": 1, "a": 1},
+    ),
     case(
         "update/aggregation-pipeline",
         {"_id": 1, "a": 1},
@@ -705,17 +709,13 @@ CASES: list[Case] = [
         "update/push",
         {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
         {"$push": {"a": {"$each": [], "$sort": "x"}}},
-        Fails(
-            2, "The sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sor"
-        ),
+        Fails(2, "The sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sor"),
     ),
     case(
         "update/push",
         {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
         {"$push": {"a": {"$each": [], "$sort": None}}},
-        Fails(
-            2, "The sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sor"
-        ),
+        Fails(2, "The sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sor"),
     ),
     case(
         "update/push",
@@ -799,9 +799,7 @@ CASES: list[Case] = [
         "update/push",
         {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
         {"$push": {"a": {"$each": [], "$sort": [1]}}},
-        Fails(
-            2, "The sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sor"
-        ),
+        Fails(2, "The sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sor"),
     ),
     case(
         "update/push",

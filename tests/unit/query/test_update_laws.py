@@ -177,7 +177,5 @@ def test_a_replacement_replaces(doc: Document, new: Document) -> None:
 @pytest.mark.soak
 @settings(EXAMPLES, max_examples=50_000)
 @given(DOCUMENTS, UPDATES, ARRAY_FILTERS, st.booleans())
-def test_updates_at_length(
-    doc: Document, update: Any, array_filters: Any, upsert: bool
-) -> None:
+def test_updates_at_length(doc: Document, update: Any, array_filters: Any, upsert: bool) -> None:
     attempt(doc, update, array_filters, upsert=upsert)

@@ -164,8 +164,14 @@ class Node:
                 configs.append((index, entry.config))
         self.state = list(self.image.base_state)
         self.core = Raft(
-            self.name, GROUP, below=self.lab.below, hard_state=self.image.promise, log=table,
-            configs=configs, commit=self.image.base.index, settings=self.settings,
+            self.name,
+            GROUP,
+            below=self.lab.below,
+            hard_state=self.image.promise,
+            log=table,
+            configs=configs,
+            commit=self.image.base.index,
+            settings=self.settings,
         )
 
     # -- the driver ------------------------------------------------------------------------------
@@ -241,9 +247,7 @@ class Node:
         assert self.core.is_leader, f"{self.name} does not lead"
         self.number += 1
         entry = self._entry(self.core.term, f"{data}.{self.name}{self.number}", config)
-        self.core.appended(
-            self.image.last, entry.term, size_bytes=ENTRY_BYTES, config=config
-        )
+        self.core.appended(self.image.last, entry.term, size_bytes=ENTRY_BYTES, config=config)
         self.queue.append(("append", self.image.last, [entry], self.core.generation))
 
     def _entry(self, term: int, data: str, config: Config | None) -> Entry:
@@ -347,8 +351,10 @@ class Node:
         term = self.core.log.term_at(index)
         assert term is not None
         return Image(
-            base=Position(index, term), base_config=configs[-1] if configs else None,
-            base_chain=self.image.chain_at(index), base_state=self.state[:index],
+            base=Position(index, term),
+            base_config=configs[-1] if configs else None,
+            base_chain=self.image.chain_at(index),
+            base_state=self.state[:index],
         )
 
 
@@ -391,7 +397,11 @@ class Lab:
             self.trace.append(text)
 
     def add(
-        self, name: str, config: Config | None, terms: list[int], settings: Settings,
+        self,
+        name: str,
+        config: Config | None,
+        terms: list[int],
+        settings: Settings,
         promise: HardState | None = None,
     ) -> Node:
         """Make a member whose log has these terms; the first entry is the configuration."""
@@ -414,8 +424,7 @@ class Lab:
         for _, config in node.core.configs[-2:]:  # the last one may have come a moment after
             disks = [(id_, known[id_].disk) for id_ in config.voters if id_ in known]
             having = [
-                id_ for id_, disk in disks
-                if disk.at(index) == entry or disk.base.index >= index
+                id_ for id_, disk in disks if disk.at(index) == entry or disk.base.index >= index
             ]
             if 2 * len(having) > len(config.voters):
                 return
@@ -465,9 +474,15 @@ class Lab:
         assert taken.base_config is not None
         index, config = taken.base_config
         message = m.InstallSnapshot(
-            group=GROUP, sender=source, to=target, term=sender.core.term,
-            index=taken.base.index, index_term=taken.base.term,
-            config_index=index, config=config.to_fields(), payload=taken,
+            group=GROUP,
+            sender=source,
+            to=target,
+            term=sender.core.term,
+            index=taken.base.index,
+            index_term=taken.base.term,
+            config_index=index,
+            config=config.to_fields(),
+            payload=taken,
         )
         self.say(show(message), 2)
         self.links.setdefault((source, target), deque()).append(message)

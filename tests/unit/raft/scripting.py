@@ -63,10 +63,12 @@ class Script:
         logs = _by_name(options.pop("logs", ""))
         promises = _by_name(options.pop("promises", ""))
         noop = options.pop("noop", "on") == "on"
-        settings = self.settings = Settings(**{
-            field.name: int(options.pop(field.name, field.default))  # type: ignore[arg-type]
-            for field in fields(Settings)
-        })
+        settings = self.settings = Settings(
+            **{
+                field.name: int(options.pop(field.name, field.default))  # type: ignore[arg-type]
+                for field in fields(Settings)
+            }
+        )
         assert not options, options
         for member in config.members:
             terms = [int(term) for term in logs.get(member.id, "1").split(",") if term]

@@ -40,10 +40,12 @@ class Storm:
             append_entries=rng.choice([1, 3, 100]), append_bytes=rng.choice([150, 1000, 1 << 20]),
             window_messages=rng.choice([1, 2, 16]), window_bytes=rng.choice([ENTRY_BYTES, 1 << 20]),
         )  # fmt: skip
-        config = Config(tuple(
-            Member(name, priority=rng.choice([0, 1, 1, 1, 2]) if n else 1)
-            for n, name in enumerate(self.names)
-        ))
+        config = Config(
+            tuple(
+                Member(name, priority=rng.choice([0, 1, 1, 1, 2]) if n else 1)
+                for n, name in enumerate(self.names)
+            )
+        )
         slow = rng.choice([0, 0, 0, 5, 15])
         self.calm_ticks = CALM_TICKS + 100 * slow  # many small messages, each saved on its own
         for name in self.names:
@@ -281,7 +283,8 @@ class Storm:
         if leader is None or self.lab.referee.top < goal:
             return False
         members = [
-            self.lab.nodes[member.id] for member in leader.core.config.members
+            self.lab.nodes[member.id]
+            for member in leader.core.config.members
             if member.id in self.lab.nodes
         ]
         top = leader.core.commit

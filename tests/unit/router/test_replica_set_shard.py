@@ -48,8 +48,11 @@ class Member:
         group = self.group
         is_primary = group.primary is self
         reply: Document = {
-            "isWritablePrimary": is_primary, "secondary": not is_primary, "setName": "rs0",
-            "hosts": [member.address for member in group.members], "me": self.address,
+            "isWritablePrimary": is_primary,
+            "secondary": not is_primary,
+            "setName": "rs0",
+            "hosts": [member.address for member in group.members],
+            "me": self.address,
             "setVersion": 1,
             "topologyVersion": {"processId": group.process, "counter": Int64(group.version)},
         }
@@ -80,8 +83,9 @@ class Member:
             return self.fail(message, 10107)
         if name == "find":
             elements = replies.cursor_elements(77, "d.c", [], b"firstBatch")
-            return build_op_msg(1, message.request_id, replies.close_body(
-                elements + replies.OK_ELEMENT))
+            return build_op_msg(
+                1, message.request_id, replies.close_body(elements + replies.OK_ELEMENT)
+            )
         return self.reply(message, {"from": self.address})
 
     def fail(self, message: Message, code: int) -> bytes:
@@ -134,7 +138,7 @@ async def group(selection_seconds: float = 10.0) -> AsyncIterator[Group]:
     found.elect(0)
     # One member is enough to learn of the others.
     found.shard = ReplicaSetShard(
-        found.world, "rs0", [found.members[1].address], selection_seconds=selection_seconds,
+        found.world, "rs0", [found.members[1].address], selection_seconds=selection_seconds
     )
     try:
         yield found
@@ -257,8 +261,9 @@ def test_no_member_that_fits_is_133() -> None:
         while group.shard.view.primary is not None:
             await asyncio.sleep(0.01)
         for body in (INSERT, {"count": "c", "maxTimeMS": 50}):
-            with pytest.raises(MongoError, match=r'preference \{ mode: "primary" \} for set rs0'
-                               ) as info:
+            with pytest.raises(
+                MongoError, match=r'preference \{ mode: "primary" \} for set rs0'
+            ) as info:
                 await group.forward(body)
             assert info.value.code == 133
         assert (await group.forward(SECONDARY))["ok"] == 1.0

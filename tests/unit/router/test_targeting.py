@@ -20,10 +20,16 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from support.slices import examples
 
 PATTERNS: list[dict[str, Any]] = [
-    {"a": 1}, {"a": 1, "b": 1}, {"a": "hashed"}, {"a": 1, "b": "hashed"}, {"b.c": 1},
+    {"a": 1},
+    {"a": 1, "b": 1},
+    {"a": "hashed"},
+    {"a": 1, "b": "hashed"},
+    {"b.c": 1},
 ]
 values = st.one_of(
-    st.integers(-3, 9), st.floats(-3, 9), st.sampled_from(["", "a", "b", "zz", None, True]),
+    st.integers(-3, 9),
+    st.floats(-3, 9),
+    st.sampled_from(["", "a", "b", "zz", None, True]),
     st.just(ObjectId(b"0" * 12)),
 )
 documents = st.fixed_dictionaries(
@@ -31,8 +37,9 @@ documents = st.fixed_dictionaries(
 )
 conditions = st.one_of(
     values,
-    st.builds(lambda op, v: {op: v}, st.sampled_from(["$gt", "$gte", "$lt", "$lte", "$eq", "$ne"]),
-              values),
+    st.builds(
+        lambda op, v: {op: v}, st.sampled_from(["$gt", "$gte", "$lt", "$lte", "$eq", "$ne"]), values
+    ),
     st.builds(lambda vs: {"$in": vs}, st.lists(values, max_size=3)),
     st.builds(lambda low, high: {"$gte": low, "$lt": high}, values, values),
     st.builds(lambda v: {"$exists": v}, st.booleans()),
@@ -42,8 +49,9 @@ fields = st.dictionaries(st.sampled_from(["a", "b", "b.c", "x"]), conditions, ma
 filters = st.one_of(
     fields,
     st.builds(lambda parts: {"$or": parts}, st.lists(fields, min_size=1, max_size=3)),
-    st.builds(lambda one, parts: {**one, "$and": parts}, fields,
-              st.lists(fields, min_size=1, max_size=2)),
+    st.builds(
+        lambda one, parts: {**one, "$and": parts}, fields, st.lists(fields, min_size=1, max_size=2)
+    ),
 )
 
 
@@ -78,12 +86,18 @@ def test_no_shard_with_matches_is_left_out(
 @pytest.mark.parametrize(
     ("spec", "query", "shards"),
     [
-        ({"a": 1}, {"a": 5}, 1), ({"a": 1}, {"a": {"$in": [1, 5]}}, 2),
-        ({"a": 1}, {"a": {"$gte": 1, "$lt": 3}}, 1), ({"a": 1}, {"x": 1}, 3),
-        ({"a": 1}, {"$or": [{"a": 1}, {"a": 2}]}, 1), ({"a": 1}, {"a": {"$gt": 4}}, 2),
-        ({"a": "hashed"}, {"a": 5}, 1), ({"a": "hashed"}, {"a": {"$gt": 5}}, 3),
-        ({"a": 1, "b": 1}, {"a": 5}, 1), ({"a": 1, "b": 1}, {"b": 5}, 3),
-        ({"a": 1, "b": 1}, {"a": 5, "b": {"$gt": 1}}, 1), ({"a": 1}, {}, 3),
+        ({"a": 1}, {"a": 5}, 1),
+        ({"a": 1}, {"a": {"$in": [1, 5]}}, 2),
+        ({"a": 1}, {"a": {"$gte": 1, "$lt": 3}}, 1),
+        ({"a": 1}, {"x": 1}, 3),
+        ({"a": 1}, {"$or": [{"a": 1}, {"a": 2}]}, 1),
+        ({"a": 1}, {"a": {"$gt": 4}}, 2),
+        ({"a": "hashed"}, {"a": 5}, 1),
+        ({"a": "hashed"}, {"a": {"$gt": 5}}, 3),
+        ({"a": 1, "b": 1}, {"a": 5}, 1),
+        ({"a": 1, "b": 1}, {"b": 5}, 3),
+        ({"a": 1, "b": 1}, {"a": 5, "b": {"$gt": 1}}, 1),
+        ({"a": 1}, {}, 3),
     ],
 )
 def test_bounds_target_as_few_as_they_can(spec: Any, query: Any, shards: int) -> None:
@@ -121,9 +135,7 @@ def test_news_take_the_place_of_what_they_overlap() -> None:
     assert after.shard_of(after.pattern.key({"a": 3})) == "s1"
     assert after.version == Timestamp(2, 1)
     pieces = found.pieces_of("s1")
-    assert [(low, high) for _, _, low, high in after.common("s9", pieces)] == [
-        ({"a": 0}, {"a": 2})
-    ]
+    assert [(low, high) for _, _, low, high in after.common("s9", pieces)] == [({"a": 0}, {"a": 2})]
 
 
 @settings(deadline=None)

@@ -148,7 +148,10 @@ def test_a_2dsphere_index_finds_what_a_scan_finds(
 @given(st.lists(PLACED, max_size=14), SPOTS, st.sampled_from([None, 0.0, 1e5, 3e6]),
        st.sampled_from([None, 0.0, 1e5, 5e6, 2e7]), st.integers(1, 5))  # fmt: skip
 def test_near_gives_the_order_of_distances(
-    stored: list[Any], spot: tuple[float, float], least: float | None, most: float | None,
+    stored: list[Any],
+    spot: tuple[float, float],
+    least: float | None,
+    most: float | None,
     limit: int,
 ) -> None:
     kit = geo_kit([], {"loc": "2dsphere"})

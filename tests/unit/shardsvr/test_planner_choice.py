@@ -23,16 +23,23 @@ def value(chance: random.Random, kind: int) -> int:
 
 def condition(chance: random.Random, kind: int) -> Any:
     low = value(chance, kind)
-    return chance.choice([
-        low, {"$gte": low}, {"$lt": low}, {"$in": [value(chance, kind) for _ in range(3)]},
-        {"$gte": low, "$lte": low + chance.randrange(5)}])
+    return chance.choice(
+        [
+            low,
+            {"$gte": low},
+            {"$lt": low},
+            {"$in": [value(chance, kind) for _ in range(3)]},
+            {"$gte": low, "$lte": low + chance.randrange(5)},
+        ]
+    )
 
 
 def collection(chance: random.Random, kinds: list[int]) -> tuple[Kit, list[str]]:
     documents = []
     for _ in range(chance.choice(SIZES)):
         document: Document = {
-            name: value(chance, kind) for name, kind in zip("abcd", kinds, strict=True)}
+            name: value(chance, kind) for name, kind in zip("abcd", kinds, strict=True)
+        }
         if chance.random() < 0.1:
             document["a"] = [value(chance, kinds[0]) for _ in range(3)]
         documents.append(document)

@@ -52,9 +52,11 @@ def conditions(draw: st.DrawFn, depth: int = 0) -> Document:
     if kind == 8 and depth < 2:
         return {"$not": draw(conditions(depth + 1))}
     if depth < 2:
-        inner = draw(conditions(depth + 1)) if draw(st.booleans()) else {
-            draw(st.sampled_from("xy")): draw(conditions(depth + 1))
-        }
+        inner = (
+            draw(conditions(depth + 1))
+            if draw(st.booleans())
+            else {draw(st.sampled_from("xy")): draw(conditions(depth + 1))}
+        )
         return {"$elemMatch": inner}
     return {"$type": draw(st.sampled_from(["number", "string", "object", "array", "null", "bool"]))}
 
@@ -71,8 +73,14 @@ def filters(draw: st.DrawFn, depth: int = 0) -> Document:
         return draw(fields())
     if kind == 3:
         comparison = draw(st.sampled_from(["$eq", "$gt", "$gte", "$lt", "$lte"]))
-        return {"$expr": {comparison: ["$" + draw(st.sampled_from(["a", "b", "a.x"])),
-                                       draw(st.integers(-2, 2))]}}
+        return {
+            "$expr": {
+                comparison: [
+                    "$" + draw(st.sampled_from(["a", "b", "a.x"])),
+                    draw(st.integers(-2, 2)),
+                ]
+            }
+        }
     name = "$or" if kind == 4 else draw(st.sampled_from(["$and", "$nor"]))
     branches = draw(st.lists(filters(depth + 1), min_size=1, max_size=3))
     rest = draw(fields()) if draw(st.booleans()) else {}
@@ -120,7 +128,8 @@ def matching(kit: Kit, query: Document) -> list[Document]:
 
 
 EXAMPLES = settings(
-    max_examples=int(os.environ.get("PSDB_PLANNER_EXAMPLES", examples(150))), deadline=None,
+    max_examples=int(os.environ.get("PSDB_PLANNER_EXAMPLES", examples(150))),
+    deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
 
@@ -226,8 +235,12 @@ def test_counting_counts_what_is_found(
                        min_size=1, max_size=2),
        st.integers(0, 3), st.none() | st.integers(1, 4))  # fmt: skip
 def test_indexes_do_not_change_the_order(
-    documents: list[Document], specs: list[Document], query: Document, sort: Document,
-    skip: int, limit: int | None,
+    documents: list[Document],
+    specs: list[Document],
+    query: Document,
+    sort: Document,
+    skip: int,
+    limit: int | None,
 ) -> None:
     kit = make(documents, specs)
     sorter = compile_sort(sort, DEFAULT_CONTEXT)
@@ -301,7 +314,8 @@ def test_writes_between_batches_lose_and_repeat_nothing(seed: int) -> None:
         for _ in range(5):
             touched.add(_write(rng, kit))
     untouched = {
-        rid for rid, record in before.items()
+        rid
+        for rid, record in before.items()
         if rid not in touched and filter_.matches(record.document(), ENV)
     }
     seen = [rid for rid in found if rid not in touched]

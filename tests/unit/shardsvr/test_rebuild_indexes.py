@@ -11,8 +11,10 @@ from support.planner_kit import Kit
 
 
 def test_a_damaged_index_is_whole_after_a_rebuild() -> None:
-    kit = Kit([{"a": n % 5, "tags": [n, n + 1]} for n in range(50)],
-              [{"key": {"a": 1}}, {"key": {"tags": -1}}])
+    kit = Kit(
+        [{"a": n % 5, "tags": [n, n + 1]} for n in range(50)],
+        [{"key": {"a": 1}}, {"key": {"tags": -1}}],
+    )
     collection = kit.collection
     for index in (collection.indexes["a_1"], collection.indexes["tags_-1"]):
         key, rid = index.scan(b"", b"", limit=1)[0]

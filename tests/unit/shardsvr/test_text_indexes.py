@@ -70,7 +70,8 @@ def test_an_index_finds_what_looking_finds(
     expected = {document["_id"] for document in stored if fields.matches(document, parsed)}
     assert set(kit.ids(query)) == expected
     assert kit.plan(query, count=True).explain("executionStats")["executionStats"][
-        "executionStages"]["inputStage"]["nReturned"] == len(expected)
+        "executionStages"
+    ]["inputStage"]["nReturned"] == len(expected)
     some = {document["_id"] for document in stored if document.get("n") == 1}
     assert set(kit.ids({**query, "n": 1})) == expected & some
     kit.add_index({"key": {"n": 1}})
@@ -163,8 +164,16 @@ def test_scores(text: str, expected: dict[str, float]) -> None:
 
 def test_texts_of_sub_documents_and_their_languages() -> None:
     _kit, fields = text_kit({"quote": "text", "parts.quote": "text"}, default_language="spanish")
-    found = fields.texts({
-        "quote": "uno", "language": "portuguese", "number": 5,
-        "parts": [{"quote": "two", "language": "english"}, {"quote": "três"}, "loose"]})
+    found = fields.texts(
+        {
+            "quote": "uno",
+            "language": "portuguese",
+            "number": 5,
+            "parts": [{"quote": "two", "language": "english"}, {"quote": "três"}, "loose"],
+        }
+    )
     assert [(text, language.name) for text, language, _ in found] == [
-        ("uno", "portuguese"), ("two", "english"), ("três", "portuguese")]
+        ("uno", "portuguese"),
+        ("two", "english"),
+        ("três", "portuguese"),
+    ]

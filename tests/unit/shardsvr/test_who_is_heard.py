@@ -29,15 +29,21 @@ def says(member: Member, connection: Connection, body: bytes, flags: int = 0) ->
     return decode(parse(reply).body) if reply else None
 
 
-@pytest.mark.parametrize(("greeting", "keys", "heard"), [
-    (None, (), True),  # the thread of a member of an earlier release
-    (None, (b"key",), False),
-    ({}, (), False),
-    (CLAIM, (), True),
-    (CLAIM, (b"key",), False),
-])
+@pytest.mark.parametrize(
+    ("greeting", "keys", "heard"),
+    [
+        (None, (), True),  # the thread of a member of an earlier release
+        (None, (b"key",), False),
+        ({}, (), False),
+        (CLAIM, (), True),
+        (CLAIM, (b"key",), False),
+    ],
+)
 def test_who_is_heard(
-    greeting: dict[str, Any] | None, keys: tuple[bytes, ...], heard: bool, tmp_path: Path,
+    greeting: dict[str, Any] | None,
+    keys: tuple[bytes, ...],
+    heard: bool,
+    tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     world = replace(real_world(), cluster_keys=keys)

@@ -216,8 +216,12 @@ def test_memory_indexes_and_restarts_change_no_answer(seed: int) -> None:
     results = [
         run(lambda world, o=options: _life(world, seed, *o), SimDisk(seed))
         for options in (
-            (10**6, False, False), (0, False, False), (0, True, False), (300, True, True),
-            (10**6, True, True), (0, False, True),
+            (10**6, False, False),
+            (0, False, False),
+            (0, True, False),
+            (300, True, True),
+            (10**6, True, True),
+            (0, False, True),
         )
     ]
     assert all(result == results[0] for result in results)
@@ -281,9 +285,7 @@ def _change(rng: random.Random, unit: Any, c: Collection, number: int) -> None:
 def _with_n(c: Collection, n: int) -> list[bytes]:
     """Find documents by an index where there is one."""
     if "n_1" not in c.indexes:
-        return [
-            one.raw for batch in c.batches(7) for one in batch if one.document()["n"] == n
-        ]
+        return [one.raw for batch in c.batches(7) for one in batch if one.document()["n"] == n]
     found = c.indexes["n_1"].scan(key(n), key(n), limit=10**6)
     return [c.records[rid].raw for _, rid in found]
 
@@ -408,9 +410,7 @@ def test_a_large_collection_is_warmed_up_behind_the_start() -> None:
             await asyncio.sleep(0.001)
         assert engine.cold.resident_bytes == size
         await engine.close()
-        engine = await open_engine(
-            world, eager_documents=0, background=True, cache_bytes=size // 2
-        )
+        engine = await open_engine(world, eager_documents=0, background=True, cache_bytes=size // 2)
         await asyncio.sleep(1)
         assert size // 4 < engine.cold.resident_bytes <= size // 2
         await engine.close()

@@ -105,9 +105,7 @@ def test_every_flipped_bit_is_refused_or_cut(store, flips):
         assert f"{JOURNAL}:{line}" in str(refusal.value)
 
 
-def test_a_flip_without_a_later_note_is_cut(
-    store: tuple[SimDisk, dict[int, State], bytes],
-) -> None:
+def test_a_flip_without_a_later_note_is_cut(store: tuple[SimDisk, dict[int, State], bytes]) -> None:
     """Nothing says that the last batch was durable: it looks like a torn write."""
     disk, states, data = store
     data = data[: data.rindex(b"\n", 0, len(data) - 1) + 1]
@@ -171,8 +169,7 @@ def _checkpointed() -> tuple[SimDisk, State]:
 
 
 @pytest.mark.parametrize(
-    "name",
-    ["manifest.json", "member.json", "data/d/c/00000001.jsonl", "sessions/00000002.jsonl"],
+    "name", ["manifest.json", "member.json", "data/d/c/00000001.jsonl", "sessions/00000002.jsonl"]
 )
 def test_every_flip_in_other_files_is_refused(name, flips):
     disk, _ = _checkpointed()

@@ -21,23 +21,40 @@ LARGE = {**SMALL, "text": BIG}
 
 UPDATES: dict[str, tuple[str, dict[str, Any], dict[str, Any], dict[str, Any]]] = {
     "operators on a small document": (
-        "operators", SMALL, {**SMALL, "n": 2}, {"k": {"_id": 1}, "diff": {"u": {"n": 2}}},
+        "operators",
+        SMALL,
+        {**SMALL, "n": 2},
+        {"k": {"_id": 1}, "diff": {"u": {"n": 2}}},
     ),
     "operators that change all": (
-        "operators", SMALL, {"_id": 1, "k": {"a": 5}, "n": 1},
+        "operators",
+        SMALL,
+        {"_id": 1, "k": {"a": 5}, "n": 1},
         {"k": {"_id": 1}, "diff": {"d": ["n"], "i": {"n": 1}}},
     ),
     "a replacement of a small document": (
-        "replacement", SMALL, {"_id": 1, "n": 2}, {"k": {"_id": 1}, "o": {"_id": 1, "n": 2}},
+        "replacement",
+        SMALL,
+        {"_id": 1, "n": 2},
+        {"k": {"_id": 1}, "o": {"_id": 1, "n": 2}},
     ),
     "a replacement that changes little": (
-        "replacement", LARGE, {**LARGE, "n": 2}, {"k": {"_id": 1}, "o": {**LARGE, "n": 2}},
+        "replacement",
+        LARGE,
+        {**LARGE, "n": 2},
+        {"k": {"_id": 1}, "o": {**LARGE, "n": 2}},
     ),
     "a pipeline that changes little": (
-        "pipeline", LARGE, {**LARGE, "n": 2}, {"k": {"_id": 1}, "diff": {"u": {"n": 2}}},
+        "pipeline",
+        LARGE,
+        {**LARGE, "n": 2},
+        {"k": {"_id": 1}, "diff": {"u": {"n": 2}}},
     ),
     "a pipeline that changes most": (
-        "pipeline", LARGE, {"_id": 1, "m": 2}, {"k": {"_id": 1}, "o": {"_id": 1, "m": 2}},
+        "pipeline",
+        LARGE,
+        {"_id": 1, "m": 2},
+        {"k": {"_id": 1}, "o": {"_id": 1, "m": 2}},
     ),
 }
 
@@ -85,7 +102,14 @@ def test_the_first_format_says_it_as_released_versions_did() -> None:
         await engine.committed(index)
         (entry,) = await engine.log_reader.read(index - 1, 1)
         assert [name for name in entry.body if name != "c"] == [
-            "index", "term", "time", "wall", "commit", "kind", "effects", "previous",
+            "index",
+            "term",
+            "time",
+            "wall",
+            "commit",
+            "kind",
+            "effects",
+            "previous",
         ]
         where = {"ns": "d.capped", "ui": bytes(c.uuid).hex()}
         assert entry.body["effects"] == [
@@ -119,9 +143,7 @@ def test_the_key_holds_the_shard_keys_fields(key: Any, old: Any, new: Any) -> No
         await engine.committed(index)
         (entry,) = await engine.log_reader.read(index - 1, 1)
         keys = [effect.document_key for effect in entry.effects]
-        assert [list(one.items()) for one in keys] == [
-            list(one.items()) for one in (old, new, new)
-        ]
+        assert [list(one.items()) for one in keys] == [list(one.items()) for one in (old, new, new)]
 
     run(main, SimDisk())
 

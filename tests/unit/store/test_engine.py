@@ -324,8 +324,10 @@ def test_a_change_is_about_the_collection_as_it_was_called_when_it_was_asked_for
         c = await engine.create_collection("d", "c", {})
         renamed = engine.rename_collection(c, "d", "e")
         late = [
-            engine.drop_collection(c), engine.rename_collection(c, "d", "f"),
-            engine.drop_index(c, "a_1"), engine.create_index(c, {"key": {"a": 1}, "name": "a_1"}),
+            engine.drop_collection(c),
+            engine.rename_collection(c, "d", "f"),
+            engine.drop_index(c, "a_1"),
+            engine.create_index(c, {"key": {"a": 1}, "name": "a_1"}),
             engine.set_options(c, {"x": 1}),
         ]
         await renamed

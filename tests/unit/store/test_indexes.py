@@ -395,17 +395,14 @@ def test_a_build_goes_on_while_documents_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("docs", "code"),
-    [([{"u": 1}, {"u": 2}, {"u": 1.0}], 11000), ([{"u": [1], "v": [2]}], 171)],
+    ("docs", "code"), [([{"u": 1}, {"u": 2}, {"u": 1.0}], 11000), ([{"u": [1], "v": [2]}], 171)]
 )
 def test_a_failed_build_leaves_nothing_behind(docs: list[Document], code: int) -> None:
     async def body(engine: Engine, c: Any) -> None:
         await put(engine, c, *({"_id": n, **doc} for n, doc in enumerate(docs)))
         end = engine.log_end
         with pytest.raises(MongoError) as refused:
-            await engine.create_index(
-                c, {"key": {"u": 1, "v": 1}, "name": "u", "unique": True}
-            )
+            await engine.create_index(c, {"key": {"u": 1, "v": 1}, "name": "u", "unique": True})
         assert refused.value.code == code
         assert list(c.indexes) == ["_id_"]
         assert c.building == {}

@@ -9,18 +9,30 @@ from support.simdisk import SimDisk
 from support.store_kit import check_consistent, open_engine, put, run, state_of
 
 VALUES = {
-    "int": lambda n: n + 1, "negative": lambda n: -n, "long": lambda n: Int64(2**60 + n),
-    "double": lambda n: n / 7 * 10.0 ** (n % 600 - 300), "text": lambda n: f'$"\n\0é{n}',
-    "object id": lambda n: ObjectId(n.to_bytes(12)), "date": DatetimeMS,
-    "uuid": lambda n: Binary(n.to_bytes(16), 4), "object": lambda n: {"z": Int64(n), "a": [-0.0]},
+    "int": lambda n: n + 1,
+    "negative": lambda n: -n,
+    "long": lambda n: Int64(2**60 + n),
+    "double": lambda n: n / 7 * 10.0 ** (n % 600 - 300),
+    "text": lambda n: f'$"\n\0é{n}',
+    "object id": lambda n: ObjectId(n.to_bytes(12)),
+    "date": DatetimeMS,
+    "uuid": lambda n: Binary(n.to_bytes(16), 4),
+    "object": lambda n: {"z": Int64(n), "a": [-0.0]},
     "exact": lambda n: float("inf") if n == 500 else n,
 }
 
 
-@pytest.mark.parametrize(("kind", "field"), [
-    *((kind, "k") for kind in VALUES), ("object", "k.a"), ("int", 'a"b'), ("int", "é"),
-    ("int", "$**"), *((kind, None) for kind in VALUES),
-])
+@pytest.mark.parametrize(
+    ("kind", "field"),
+    [
+        *((kind, "k") for kind in VALUES),
+        ("object", "k.a"),
+        ("int", 'a"b'),
+        ("int", "é"),
+        ("int", "$**"),
+        *((kind, None) for kind in VALUES),
+    ],
+)
 def test_a_large_collection(kind, field):
     async def scenario(world):
         engine, value = await open_engine(world), VALUES[kind]

@@ -40,7 +40,8 @@ OFTEN = (
     "recovery.secure fsync_dir journal/2",
 )
 RARE = (
-    "recovery.refresh fdatasync journal", "recovery.secure fdatasync journal",
+    "recovery.refresh fdatasync journal",
+    "recovery.secure fdatasync journal",
     "recovery.secure fsync_dir /1",
 )
 

@@ -76,7 +76,9 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
         found = engine.state.prepared.get(SESSION, 1)
         assert found is not None
         assert [by_id(c, one) for one in (1, 2, 5)] == [
-            {"_id": 1, "u": 1}, {"_id": 2, "u": 2}, None,
+            {"_id": 1, "u": 1},
+            {"_id": 2, "u": 2},
+            None,
         ]
         for by in ("update", "migration"):  # the server itself waits as well
             with pytest.raises(IntentConflictError) as met, engine.unit(by) as unit:
@@ -96,7 +98,10 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
             engine.transactions.commit_prepared(found, engine.clock.now, "commitTransaction")
         )
         assert [by_id(c, one) for one in (1, 2, 5, 9, 10)] == [
-            {"_id": 1, "u": 2}, {"_id": 2, "u": 1}, {"_id": 5, "u": 5}, {"_id": 9},
+            {"_id": 1, "u": 2},
+            {"_id": 2, "u": 1},
+            {"_id": 5, "u": 5},
+            {"_id": 9},
             {"_id": 10, "u": 10},
         ]
         record = engine.sessions.get(SESSION)

@@ -188,9 +188,7 @@ def test_young_segments_are_kept_whatever_their_size() -> None:
     import asyncio
 
     async def scenario(world: World) -> None:
-        engine = await open_engine(
-            world, segment_bytes=1, oplog_bytes=0, oplog_retention_ms=10_000
-        )
+        engine = await open_engine(world, segment_bytes=1, oplog_bytes=0, oplog_retention_ms=10_000)
         c = await engine.create_collection("d", "c", {})
         await put(engine, c, {"_id": 1})
         await engine.checkpoint()

@@ -45,8 +45,7 @@ def check_indexes(view: ReadView, c: Collection, state: dict[int, bytes], limit:
         for reverse in (False, True):
             found: list[tuple[bytes, int]] = []
             while batch := view.index_scan(
-                c, index, b"", b"", after=found[-1] if found else None, reverse=reverse,
-                limit=limit,
+                c, index, b"", b"", after=found[-1] if found else None, reverse=reverse, limit=limit
             ):
                 found += batch
             assert found == (wanted[::-1] if reverse else wanted)
@@ -186,9 +185,7 @@ def test_the_committed_state_is_that_at_the_commit_point(seed: int) -> None:
     run(main, SimDisk())
 
 
-def _check_committed(
-    committed: Committed, state: dict[int, bytes], rng: random.Random
-) -> None:
+def _check_committed(committed: Committed, state: dict[int, bytes], rng: random.Random) -> None:
     c = committed.collection
     found: list[tuple[int, bytes]] = []
     while batch := committed.scan(found[-1][0] if found else None, rng.choice([1, 3, 100])):

@@ -80,9 +80,7 @@ def log() -> ListLog:
 @pytest.fixture
 def world(log: ListLog) -> World:
     clock = RealClock()
-    return World(
-        clock, Random(7, clock), RealDisk(), RealNetwork(), log.logger, secrets=os.urandom
-    )
+    return World(clock, Random(7, clock), RealDisk(), RealNetwork(), log.logger, secrets=os.urandom)
 
 
 @pytest.fixture

@@ -513,9 +513,10 @@ def test_large_messages_both_ways(world):
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(("address", "split"), [
-    ("a:1", ("a", 1)), ("a", ("a", 27017)), ("[::1]:5", ("::1", 5)), ("[::1]", ("::1", 27017)),
-])
+@pytest.mark.parametrize(
+    ("address", "split"),
+    [("a:1", ("a", 1)), ("a", ("a", 27017)), ("[::1]:5", ("::1", 5)), ("[::1]", ("::1", 27017))],
+)
 def test_addresses(address: str, split: tuple[str, int]) -> None:
     assert split_address(address) == split
 

@@ -45,9 +45,9 @@ def test_other_errors_are_told() -> None:
         Reserve(0).open("/no/such/file", os.O_RDONLY)
 
 
-@pytest.mark.parametrize(("limit", "wanted", "clients"), [
-    (256, 65536, 204), (1024, 100, 100), (10**9, 10**6, 65536),
-])
+@pytest.mark.parametrize(
+    ("limit", "wanted", "clients"), [(256, 65536, 204), (1024, 100, 100), (10**9, 10**6, 65536)]
+)
 def test_clients_get_most_of_the_limit(limit: int, wanted: int, clients: int) -> None:
     assert client_limit(limit, wanted) == clients
 

@@ -8,15 +8,19 @@ from psdb_server.diagnostics.prometheus import exposition
 
 DATA = {
     "serverStatus": {
-        "process": "mongod", "uptime": 5.0, "opcounters": {"insert": Int64(3), "query": 4},
+        "process": "mongod",
+        "uptime": 5.0,
+        "opcounters": {"insert": Int64(3), "query": 4},
         "opLatencies": {"reads": {"latency": Int64(70), "ops": Int64(2)}},
         "metrics": {"commands": {"find": {"failed": 0, "total": 9}}},
         "storageEngine": {"supports $x": True},
     },
-    "replSetGetStatus": {"members": [
-        {"name": "a:1", "stateStr": "PRIMARY", "health": 1.0},
-        {"name": 'b"\\\n', "stateStr": "SECONDARY", "health": 0.5},
-    ]},
+    "replSetGetStatus": {
+        "members": [
+            {"name": "a:1", "stateStr": "PRIMARY", "health": 1.0},
+            {"name": 'b"\\\n', "stateStr": "SECONDARY", "health": 0.5},
+        ]
+    },
 }
 TEXT = r"""
 # TYPE mongodb_rs_members_health untyped

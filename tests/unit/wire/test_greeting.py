@@ -54,16 +54,19 @@ def greet(greeting: Any, acceptor: Acceptor) -> dict[str, Any]:
         return answer
 
 
-@pytest.mark.parametrize(("own", "theirs", "passes"), [
-    ((), (), True),
-    ((OLD,), (OLD,), True),
-    ((OLD,), (NEW,), False),
-    ((OLD,), (), False),
-    ((), (OLD,), False),
-    ((OLD,), (OLD, NEW), True),
-    ((OLD, NEW), (NEW,), True),
-    ((NEW, OLD), (OLD, NEW), True),
-])
+@pytest.mark.parametrize(
+    ("own", "theirs", "passes"),
+    [
+        ((), (), True),
+        ((OLD,), (OLD,), True),
+        ((OLD,), (NEW,), False),
+        ((OLD,), (), False),
+        ((), (OLD,), False),
+        ((OLD,), (OLD, NEW), True),
+        ((OLD, NEW), (NEW,), True),
+        ((NEW, OLD), (OLD, NEW), True),
+    ],
+)
 def test_who_may_pass(
     world: Any, own: tuple[bytes, ...], theirs: tuple[bytes, ...], passes: bool
 ) -> None:

@@ -34,7 +34,9 @@ def test_each_phase_can_be_reached_and_left() -> None:
     reached = {IDLE.name}
     for _ in PHASES:
         reached |= {
-            after.name for phase in PHASES if phase.name in reached
+            after.name
+            for phase in PHASES
+            if phase.name in reached
             for after in phase.after.values()
         }
     assert reached == {phase.name for phase in PHASES}
