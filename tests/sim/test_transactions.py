@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from psdb_store.records.mvcc import View
+from psdb_store.records.read_view import ReadView
 from sim.transaction_workload import TransactionScenario
 from sim.workload import Violation
 from support.slices import seeds
@@ -28,7 +28,7 @@ def test_transfers_are_whole(seed: int) -> None:
 
 def test_a_lost_update_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the rule that a record must be as the snapshot shows it, the books do not agree."""
-    monkeypatch.setattr(View, "claim", lambda view, c, rid: c.records[rid])
+    monkeypatch.setattr(ReadView, "claim", lambda view, c, rid: c.records[rid])
     with pytest.raises(Violation, match=r"total|not whole|lost"):
         run_some()
 
