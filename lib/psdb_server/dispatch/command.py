@@ -7,9 +7,10 @@ are BSON already. The node adds `ok`, `$clusterTime` and `operationTime`.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -18,12 +19,18 @@ from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.auth.privileges import Needs, needs_of
 
 if TYPE_CHECKING:
+    import typing_extensions
+
     from psdb_server.arguments.generic import Generic
     from psdb_server.dispatch.operations import Operation
     from psdb_server.node import Node
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message
     from psdb_world.log import Logger
+
+    NodeT_co = typing_extensions.TypeVar("NodeT_co", bound=Node, covariant=True, default=Node)
+else:  # `typing.TypeVar` takes a default only from Python 3.13 on
+    NodeT_co = TypeVar("NodeT_co", covariant=True)
 
 
 @dataclass(slots=True)
@@ -44,7 +51,7 @@ class StreamReply:
 Reply: TypeAlias = Document | RawReply | StreamReply
 
 
-class Request(Struct):
+class Request(Struct, typing.Generic[NodeT_co]):
     """One command on its way: parsed fields, generic arguments, the operation that runs it.
 
     `args` holds the command's checked fields; `target` is the value of the first field
@@ -52,7 +59,7 @@ class Request(Struct):
     sections by name: those of an `insert`, and those that `bson_codec.decode_at_once` has decoded.
     """
 
-    node: Node
+    node: NodeT_co
     command: Command
     name: str
     db: str

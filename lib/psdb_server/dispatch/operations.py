@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
@@ -25,8 +25,18 @@ from psdb_server.auth.secrets import without_secrets
 from psdb_server.diagnostics.counters import Counters
 
 if TYPE_CHECKING:
+    import typing_extensions
+
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
+
+    SnapshotT = typing_extensions.TypeVar("SnapshotT", default=Any)
+    TransactionT = typing_extensions.TypeVar("TransactionT", default=Any)
+    ExecutionT = typing_extensions.TypeVar("ExecutionT", bound="Execution", default=Any)
+else:  # `typing.TypeVar` takes a default only from Python 3.13 on
+    SnapshotT = TypeVar("SnapshotT")
+    TransactionT = TypeVar("TransactionT")
+    ExecutionT = TypeVar("ExecutionT")
 
 
 T = TypeVar("T")
@@ -81,8 +91,10 @@ def _hear(done: asyncio.Future[Any]) -> None:
         done.exception()
 
 
-class Operation:
+class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     """One running command.
+
+    The type parameters name classes of higher layers; each role defines an alias that fills them.
 
     Attributes:
         opid: Number shown by `currentOp` and taken by `killOp`.
@@ -114,15 +126,15 @@ class Operation:
     deadline: float | None = None
     progress: Document | None = None
     waiting = False
-    execution: Any = None
+    execution: ExecutionT | None = None
     by_id = False
     counted = False
     returned: int | None = None
     origin: Document | None = None
     profiled = False
     committed = False
-    snapshot: Any = None
-    transaction: Any = None
+    snapshot: SnapshotT | None = None
+    transaction: TransactionT | None = None
     forwarded = False
     statements: tuple[Statement, ...] = ()
     report: Callable[[], Document] | None = None
@@ -232,7 +244,7 @@ class Operation:
         finally:
             del task  # it keeps its error, whose traceback refers to this frame
 
-    def ran(self, execution: Execution) -> None:
+    def ran(self, execution: ExecutionT) -> None:
         """Note that a plan is run from here on."""
         earlier = self.execution
         if earlier is not None and earlier is not execution:

@@ -160,7 +160,8 @@ async def collection_for_write(
 
 def made_inside(op: Operation, db: str, name: str) -> Collection:
     """Return the collection that a transaction has made, or makes now."""
-    transaction: Transaction = op.snapshot
+    transaction: Transaction | None = op.snapshot
+    assert transaction is not None
     return transaction.made.get(f"{db}.{name}") or transaction.make(db, name, {})
 
 

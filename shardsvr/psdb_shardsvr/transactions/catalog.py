@@ -29,14 +29,16 @@ def create(request: Request, options: Document) -> Document:
     if known is not None:
         raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {known.ns} already exists.")
     check_database_case(member_of(request), request.db)
-    transaction: Transaction = request.op.snapshot
+    transaction: Transaction | None = request.op.snapshot
+    assert transaction is not None
     transaction.make(request.db, name_of(request), options)
     return {}
 
 
 def create_indexes(request: Request, specs: list[Document]) -> Document:
     """Make indexes of a collection that the transaction has made, and not filled yet."""
-    transaction: Transaction = request.op.snapshot
+    transaction: Transaction | None = request.op.snapshot
+    assert transaction is not None
     collection = find_collection(request)
     is_new = collection is None
     if collection is None:
