@@ -16,10 +16,10 @@ help:
 	@echo "make lint     check the code (ruff, mypy)"
 	@echo "make bench    measure against a null server, write bench/results.json;"
 	@echo "              with AGAINST=PATH against another work tree instead"
-	@echo "make bench-scale  measure sharded clusters, write docs/scale.md"
+	@echo "make bench-scale  measure sharded clusters, write docs/reference/scale.md"
 	@echo "make soak     run the long tests"
 	@echo "make compat   run the drivers' own test suites"
-	@echo "make docs     write the generated pages"
+	@echo "make docs     regenerate the reference pages and build the manual in site/"
 	@echo "make lock     pin the dependencies anew"
 	@echo "make clean    remove what make has made; the data in psdb-data stay"
 
@@ -66,7 +66,8 @@ compat: install
 	PYTHONPATH=tests $(BIN)/python -m e2e.compat.run
 
 docs: install
-	$(BIN)/python docs/generate.py
+	$(BIN)/python docs/tools/generate.py
+	$(BIN)/mkdocs build --strict
 
 lock:
 	$(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --extra dev --strip-extras \

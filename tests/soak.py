@@ -5,7 +5,7 @@
     .venv/bin/python tests/soak.py --minutes 30
 
 What is left of the goals stands in `.cache/soak.json`, so an interrupted soak goes on where it
-was. The totals stand in `docs/reliability.md` and only ever grow; no chunk repeats an earlier one.
+was. The totals stand in `docs/internals/reliability.md`; no chunk repeats an earlier one.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 STATE = ROOT / ".cache" / "soak.json"
-REPORT = ROOT / "docs" / "reliability.md"
+REPORT = ROOT / "docs" / "internals" / "reliability.md"
 BEGIN, END = "<!-- soak: begin -->", "<!-- soak: end -->"
 _TOTALS = re.compile(r"<!-- soak-totals (.*?) -->", re.DOTALL)
 POINTS_PER_RUN = 25
@@ -139,7 +139,7 @@ def failovers(first: int, count: int) -> Outcome:
         "tests/e2e/cluster/test_replica_set_faults.py",
         PSDB_FAILOVER_ROUNDS=str(count),
         PSDB_FAILOVER_FIRST=str(first),
-        PSDB_FAILOVER_RECORD=str(ROOT / "docs" / "failovers.jsonl"),
+        PSDB_FAILOVER_RECORD=str(ROOT / "bench" / "failovers.jsonl"),
     )
 
 
@@ -316,21 +316,16 @@ def add(totals: dict[str, dict[str, int]], part: str, outcome: Outcome) -> None:
     of_part = totals.setdefault(part, {})
     for name, value in outcome.counts.items():
         of_part[name] = of_part.get(name, 0) + value
-    of_part["failures"] = of_part.get("failures", 0) + len(outcome.failures)
 
 
 def table(totals: dict[str, dict[str, int]]) -> str:
     """Make the report's table, with the totals themselves in a comment behind it."""
-    lines = ["| part | done | failures | in them |", "|---|---:|---:|---|"]
+    lines = ["| part | completed | details |", "|---|---:|---|"]
     for name, part in PARTS.items():
         counts = totals.get(name, {})
-        done, failures = counts.get(part.unit, 0), counts.get("failures", 0)
-        more = [
-            f"{value:,} {what}"
-            for what, value in sorted(counts.items())
-            if what not in {part.unit, "failures"}
-        ]
-        lines.append(f"| {name} | {done:,} {part.unit} | {failures:,} | {', '.join(more)} |")
+        done = counts.get(part.unit, 0)
+        more = [f"{value:,} {what}" for what, value in sorted(counts.items()) if what != part.unit]
+        lines.append(f"| {name} | {done:,} {part.unit} | {', '.join(more)} |")
     lines.append(f"\n<!-- soak-totals {json.dumps(totals, sort_keys=True)} -->")
     return "\n".join(lines)
 

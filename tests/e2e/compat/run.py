@@ -2,8 +2,8 @@
 
     python -m e2e.compat.run [--resume] [--strict] [--topology NAME] [file …]
 
-Without `--topology` all of them follow each other. Writes `docs/compatibility-suites.md` from the
-records of all topologies when every file has run. Ends with 1 when a known failure
+Without `--topology` all of them follow each other. Writes `docs/reference/driver-tests.md` from
+the records of all topologies when every file has run. Ends with 1 when a known failure
 passes; with `--strict` also when a test fails that is not listed.
 """
 
@@ -25,14 +25,15 @@ from support.servers import Server
 
 FILE_SECONDS_MAX: Final = 420.0
 RECORDS: Final = suite.CACHE / "records"
-REPORT: Final = suite.ROOT / "docs" / "compatibility-suites.md"
+REPORT: Final = suite.ROOT / "docs" / "reference" / "driver-tests.md"
 _INTRODUCTION: Final = f"""\
-The sync tests of PyMongo {suite.VERSION}, out of its source distribution, run by `make compat`
-against PSDB. *Not eligible* are tests that ask for another topology, version or feature.
-Each failure has its reason in `tests/e2e/compat/known_failures.txt`.
+`make compat` runs the synchronous test suite from the source distribution of PyMongo {suite.VERSION}
+against PSDB and writes this page. A test is *not eligible* if it requires another topology, server
+version or feature. `tests/e2e/compat/known_failures.txt` gives the reason for each failure.
 
-The transaction tests of Node's driver 6.20 and of Java's 5.2.1, run by hand, have no failure: on a
-set of three 200 and 205 of them run, on two shards behind two routers 277 and 282."""
+The transaction tests of the Node.js driver 6.20 and the Java driver 5.2.1 were run separately, and
+all passed: 200 and 205 tests on a three-member replica set, and 277 and 282 on two shards behind
+two routers."""
 _ROUTER_PORT: Final = 27740
 """The suite looks for a second router at the next port."""
 _TESTS: Final = ("--setParameter", "enableTestCommands=1")
@@ -118,7 +119,7 @@ def _show(run: suite.FileRun) -> None:
 
 def report_text(runs: dict[str, list[suite.FileRun]]) -> str:
     """Return the report as Markdown, a chapter for each topology that has run."""
-    lines = ["# What the drivers' own suites say", "", _INTRODUCTION, ""]
+    lines = ["# Driver test results", "", _INTRODUCTION, ""]
     for topology, found in runs.items():
         lines += _chapter(topology, found, KnownFailures.load(topology))
     return "\n".join(lines) + "\n"

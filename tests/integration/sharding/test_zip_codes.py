@@ -1,4 +1,4 @@
-"""`docs/first-session.md` on ZIP codes that three shards hold: the same answers."""
+"""`docs/getting-started.md` on ZIP codes that three shards hold: the same answers."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def first_session(client: pymongo.MongoClient, port: int, how: str) -> None:
     assert len(counts) == 3
     assert min(counts) > 42_789 // 5
     with session() as names:
-        for block in blocks("docs/first-session.md", "python", "pymongo"):
+        for block in blocks("docs/getting-started.md", "python", "Query with PyMongo"):
             if countries is None and "db.countries" in block:
                 continue
             lines = [line for line in block.splitlines() if "plan" not in line]

@@ -1,4 +1,4 @@
-"""docs/decisions: numbered through, in one form, and every reference leads to the one it means."""
+"""docs/internals/decisions: numbered through, in one form, and every reference leads to the one it means."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-DECISIONS = sorted((ROOT / "docs/decisions").iterdir())
+DECISIONS = sorted((ROOT / "docs/internals/decisions").iterdir())
 NUMBERS = {path.name[:4] for path in DECISIONS}
 SEARCHED = (".md", ".py", ".toml", ".yaml", ".sh")
 

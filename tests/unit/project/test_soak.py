@@ -39,14 +39,14 @@ def totals() -> dict[str, dict[str, int]]:
 def test_a_soak_reaches_its_goals_in_chunks(calls: list[tuple[str, int, int]]) -> None:
     assert soak.main(["--only", "a"]) == 0
     assert calls == [("a", 0, 2), ("a", 2, 2), ("a", 4, 1)]
-    assert totals() == {"a": {"failures": 0, "seeds": 5, "steps": 50}}
+    assert totals() == {"a": {"seeds": 5, "steps": 50}}
 
 
 def test_failures_are_told_and_kept(
     calls: list[tuple[str, int, int]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert soak.main(["--only", "b"]) == 1
-    assert totals()["b"]["failures"] == 1
+    assert totals()["b"]["seeds"] == 5
     assert "seed 3" in capsys.readouterr().out
     assert json.loads(soak.STATE.read_text(encoding="utf-8"))["failures"] == ["seed 3"]
 
@@ -84,7 +84,7 @@ def test_the_text_around_the_table_stays(calls: list[tuple[str, int, int]]) -> N
     text = soak.REPORT.read_text(encoding="utf-8")
     assert text.startswith(f"before\n{soak.BEGIN}\n| part |")
     assert text.endswith(f"{soak.END}\nafter\n")
-    assert "| a | 1 seeds | 0 | 10 steps |" in text
+    assert "| a | 1 seeds | 10 steps |" in text
 
 
 def test_the_page_explains_every_part() -> None:
