@@ -25,6 +25,7 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import MongoError
+from psdb_base.paths import array_index
 from psdb_base.values import Document
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
@@ -178,10 +179,26 @@ def _path_before(path: str, modified: Modified) -> str | None:
     for new, old in modified.renames.items():
         if path == new or path.startswith(new + "."):
             return old + path[len(new) :]
-    if modified.everything:
-        kept = any(path == one or path.startswith(one + ".") for one in modified.kept)
-        return path if kept and not _touches(path, modified.paths) else None
-    return None if _touches(path, modified.paths) else path
+    source = _before_array_index(path)
+    if modified.everything and not any(
+        source == kept or source.startswith(kept + ".") for kept in modified.kept
+    ):
+        return None
+    return None if _touches(source, modified.paths) else path
+
+
+def _before_array_index(path: str) -> str:
+    """Return the prefix of a filter path that precedes its first possible array index.
+
+    A filter reads `items.0.sku` as a field of the first element, which a stage addresses as
+    `items.sku`; to a stage, `0` is only a field name. The two kinds of path cannot be compared
+    beyond that component, so the filter is taken to depend on all of `items`.
+    """
+    parts = path.split(".")
+    for at in range(1, len(parts)):
+        if array_index(parts[at]) is not None:
+            return ".".join(parts[:at])
+    return path
 
 
 def _touches(path: str, others: Iterable[str]) -> bool:

@@ -49,9 +49,10 @@ class Scan(Struct, frozen=True):
 
 def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
     """Compile a filter for batches."""
-    cheap_first = sorted(_conjuncts(node), key=lambda part: isinstance(part, tree.Regex))
-    parts = [(part, _sieve(part, ctx)) for part in cheap_first]
-    sieves = [sieve for _, sieve in parts if sieve is not None]
+    parts = [(part, _sieve(part, ctx)) for part in _conjuncts(node)]
+    cheap_first = sorted(parts, key=lambda pair: isinstance(pair[0], tree.Regex))
+    sieves = [sieve for _, sieve in cheap_first if sieve is not None]
+    # These keep their order: an `$expr` must not fail on a document that was already rejected.
     rest = [_by_documents(part, ctx) for part, sieve in parts if sieve is None]
 
     def all_of_rest(documents: list[Any], env: Env) -> list[Any]:

@@ -123,7 +123,10 @@ def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> Mo
         else:
             changed.add(path)
     if projection.kind == "inclusion":
-        return Modified(everything=True, kept=frozenset(kept), renames=renames)
+        # Computing `a.n` turns the scalars in `a` into documents, which affects a kept `a.x` too.
+        return Modified(
+            everything=True, paths=frozenset(changed), kept=frozenset(kept), renames=renames
+        )
     return Modified(paths=frozenset(changed), renames=renames)
 
 
