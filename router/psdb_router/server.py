@@ -8,7 +8,7 @@ Commands about the router itself run here, those about the whole cluster ask eve
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -25,7 +25,6 @@ from psdb_base.values import Document
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
-from psdb_router.commands.direct import direct_routes, hand_over, may, shard_here
 from psdb_router.commands.relay import may_relay, relay
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.pins import Pins
@@ -100,19 +99,19 @@ class Router(Node):
             MiddlewareStack(layers=(Middleware("transaction", as_part, is_statement),)),
         )
 
-    async def answer(
+    def answer(
+        self, connection: Connection, message: Message, body: Document
+    ) -> Coroutine[Any, Any, bytes | Stream | None]:
+        """Answer a command; pin the cursor that it opens to a load-balanced connection."""
+        if connection.is_balanced:
+            return self._answer_and_pin(connection, message, body)
+        return super().answer(connection, message, body)
+
+    async def _answer_and_pin(
         self, connection: Connection, message: Message, body: Document
     ) -> bytes | Stream | None:
-        """Hand a command to the shard of this process that has its collection, or take the road."""
-        route = self._direct.get(next(iter(body), ""))
-        if route is not None and not self.sampler.analyzers:
-            target = shard_here(self, route, connection, message, body)
-            if target is not None and (not self.asks_users or may(self, connection, body)):
-                reply = await hand_over(self, route, target, connection, message, body)
-                if reply is not None:
-                    return reply
         answer = await super().answer(connection, message, body)
-        if connection.is_balanced and type(answer) is bytes:
+        if type(answer) is bytes:
             Pins.of(self, connection).note(answer)
         return answer
 
@@ -137,13 +136,6 @@ class Router(Node):
     def watches_requests(self) -> bool:
         """Whether queries are sampled."""
         return bool(self.sampler.analyzers)
-
-    def compose(
-        self, road: MiddlewareStack, in_transactions: MiddlewareStack | None = None
-    ) -> None:
-        """Take this road from now on, and see which commands need none of it."""
-        super().compose(road, in_transactions)
-        self._direct = direct_routes(self.table, self.ways)
 
     async def end_session(self, lsid: SessionId) -> None:
         """Forget a session, its transaction included."""

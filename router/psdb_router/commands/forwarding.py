@@ -116,7 +116,7 @@ async def _straight(request: Request, route: Route) -> Any:
     reply = await target.channel.forward(request.connection, message)
     assert reply is not None, "the command wants a reply"
     if reply[25:37] != NOT_OK:
-        if route.opens_cursor:
+        if route.opens_cursor and request.body.get("singleBatch") is not True:
             cursor = read_cursor(reply[BODY_AT:])
             if cursor is not None and cursor[0]:
                 router.owners.remember(cursor[0], target.channel, request.generic.lsid)

@@ -1,8 +1,9 @@
-"""The lane of requests whose collection is on one shard, in another process.
+"""Fast path for a collection that lives on one shard in another process.
 
-They are passed on undecoded (see `psdb_server.dispatch.templates`). Only the router knows users' rights and
-may say what a request relies on, so this is for clients without a login, and for messages whose
-varying bytes are one filter or one statement. What a shard sends back as stale takes the road.
+Requests are relayed without decoding (see `psdb_server.dispatch.templates`). Only the router may
+check privileges and attach shard versions, so this path is limited to unauthenticated clients and
+to messages whose variable bytes are exactly one filter or one statement. A request that the shard
+rejects as stale is retried on the ordinary path.
 """
 
 from __future__ import annotations
@@ -10,13 +11,16 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, cast
 
+from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import Target
-from psdb_router.commands.direct import is_sent_back
+from psdb_router.commands.forwarding import RETURNED_CODES
+from psdb_router.servers.requests import NOT_OK
+from psdb_router.writes.write_routes import AGAIN_CODES
 from psdb_server.dispatch.error_labels import labelled
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_wire.connection import Connection
-from psdb_wire.frames import OP_MSG, Message, parse
+from psdb_wire.frames import BODY_AT, OP_MSG, Message, parse
 
 if TYPE_CHECKING:
     from psdb_router.server import Router
@@ -69,9 +73,19 @@ async def _passed_on(
     finally:
         operations.end(op)
     assert reply is not None, "the command wants a reply"
-    if is_sent_back(reply, written=known.name in _WRITES):
+    if _needs_rerouting(reply, written=known.name in _WRITES):
         return cast("bytes", await router.handle(connection, parse(known.raw)))
     if known.name in _WRITES:
         operations.counters.statements[known.name] += 1
     router.keep_up(reply)
     return reply
+
+
+def _needs_rerouting(reply: bytes, *, written: bool) -> bool:
+    """Return whether a shard left a read, or a single-statement write, for the router to redo."""
+    if reply[25:37] == NOT_OK:
+        return bson_codec.decode(reply[BODY_AT:]).get("code") in RETURNED_CODES
+    if not written or b"\x04writeErrors\x00" not in reply:
+        return False
+    errors = bson_codec.decode(reply[BODY_AT:]).get("writeErrors", ())
+    return any(row.get("code") in AGAIN_CODES for row in errors)

@@ -39,8 +39,8 @@ class RowPorts:
     def source(
         self,
         name: str,
-        spec: Any,
-        database: str,
+        spec: Any,  # noqa: ARG002
+        database: str,  # noqa: ARG002
         collection: str | None,  # noqa: ARG002
     ) -> AsyncIterator[Batch]:
         """Refuse stages that read a server."""
@@ -60,9 +60,9 @@ class RowPorts:
 
     async def merge(
         self,
-        target: Any,
-        key: Any,
-        batch: Batch,
+        target: Any,  # noqa: ARG002
+        key: Any,  # noqa: ARG002
+        batch: Batch,  # noqa: ARG002
         env: Env,  # noqa: ARG002
     ) -> MongoError | None:
         """Refuse `$merge`."""

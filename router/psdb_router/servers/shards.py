@@ -34,7 +34,7 @@ CONFIG_IN_PROCESS: Final = "config/in-process:0"
 class Shard(Protocol):
     """Where commands are sent."""
 
-    async def forward(self, connection: Connection, message: Message) -> bytes | None:
+    def forward(self, connection: Connection, message: Message) -> Awaitable[bytes | None]:
         """Send a client's message on, which wants a reply; return that."""
         ...
 
@@ -178,10 +178,9 @@ class LocalShard(OneServer):
         self._handler = handler
         self._channel = LocalChannel(handler, next_connection_id)
 
-    async def forward(self, connection: Connection, message: Message) -> bytes | None:
+    def forward(self, connection: Connection, message: Message) -> Awaitable[bytes | None]:
         """Have the shard answer on behalf of the client's own connection."""
-        reply: bytes | None = await self._handler(connection, message)
-        return reply
+        return self._handler(connection, message)
 
     async def command(self, db: str, command: Document) -> Document:
         """Run a command of the router's own."""
