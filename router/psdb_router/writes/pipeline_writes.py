@@ -17,6 +17,7 @@ from psdb_router.reads.aggregation import list_indexes
 from psdb_router.writes.sharded_writes import WriteRun
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
+from psdb_server.arguments.out_target import replacement_options
 
 if TYPE_CHECKING:
     from psdb_router.reads.aggregation import RouterPorts
@@ -37,7 +38,8 @@ async def out(ports: RouterPorts, target: OutTarget, batches: AsyncIterator[Batc
         db, {"listCollections": 1, "filter": {"name": target.collection}}
     )
     old = next(iter(listed["cursor"]["firstBatch"]), None)
-    await home.channel.command(db, {"create": name, **_options(target, old)})
+    options = replacement_options(target, None if old is None else old["options"])
+    await home.channel.command(db, {"create": name, **options})
     try:
         if old is not None:
             specs = await list_indexes(home.channel, db, target.collection)
@@ -61,34 +63,6 @@ async def out(ports: RouterPorts, target: OutTarget, batches: AsyncIterator[Batc
     except BaseException:
         await home.channel.command(db, {"drop": name})
         raise
-
-
-def _options(target: OutTarget, old: Document | None) -> Document:
-    """Return the options of the collection that takes the place of an old one."""
-    ns = f"{target.database}.{target.collection}"
-    if old is None:
-        return {} if target.time_series is None else {"timeseries": target.time_series}
-    if target.time_series is not None and old["type"] != "timeseries":
-        raise MongoError(
-            7268700,
-            "Cannot create a time-series collection from a non time-series collection or view.",
-        )
-    if old["type"] == "view":
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"Namespace {ns} is a view, not a collection"
-        )
-    options: Document = old["options"]
-    if options.get("capped"):
-        raise MongoError(17152, f"namespace '{ns}' is capped so it can't be used for $out")
-    if target.time_series is not None:
-        there = options["timeseries"]
-        if any(there.get(field) != value for field, value in target.time_series.items()):
-            raise MongoError(
-                7406103,
-                "Time-series options provided must match the existing time-series collection, "
-                f"namespace '{ns}'",
-            )
-    return options
 
 
 async def _insert(ports: RouterPorts, db: str, name: str, batch: list[Document]) -> None:

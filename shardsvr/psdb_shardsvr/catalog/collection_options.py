@@ -9,11 +9,12 @@ from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.filters import compile_filter
 from psdb_query.filters.plain import compile_plain
+from psdb_server.arguments.time_series import time_series_options
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.capped import capped_options, resized_options
 from psdb_shardsvr.catalog.collections import full_collation, member_of
 from psdb_shardsvr.catalog.engine_options import check_engine_options
-from psdb_shardsvr.catalog.timeseries import coarser, expiry, time_series_options
+from psdb_shardsvr.catalog.timeseries import coarser, expiry
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
 

@@ -9,22 +9,11 @@ from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.arguments.kinds import choice, struct, within
+from psdb_server.arguments.time_series import TIME_SERIES, TIME_SERIES_CHANGE
 
 CAPPED_BYTES_MAX: Final = 2**50
-SPAN_SECONDS_MAX: Final = 31_536_000
 _INT_MAX: Final = 2**31 - 1
 
-GRANULARITIES: Final = {"hours": 2_592_000, "minutes": 86_400, "seconds": 3_600}
-"""By name: how many seconds MongoDB's buckets span."""
-_BUCKETING: Final = (
-    Field("granularity", choice(*GRANULARITIES)),
-    Field("bucketMaxSpanSeconds", within(1, SPAN_SECONDS_MAX)),
-    Field("bucketRoundingSeconds", within(1, SPAN_SECONDS_MAX)),
-)
-TIME_SERIES: Final = struct(
-    Field("timeField", "string", required=True), Field("metaField", "string"), *_BUCKETING
-)
-_TIME_SERIES_CHANGE: Final = struct(*_BUCKETING)
 _IMAGES: Final = struct(Field("enabled", "bool", required=True))
 _CLUSTERED: Final = struct(
     Field("v", "int"),
@@ -129,7 +118,7 @@ COLL_MOD: Final = (
     Field("cappedMax", _capped_count),
     Field("changeStreamPreAndPostImages", _IMAGES),
     Field("expireAfterSeconds", _seconds_or_off, takes_null=True),
-    Field("timeseries", _TIME_SERIES_CHANGE),
+    Field("timeseries", TIME_SERIES_CHANGE),
     Field("timeseriesBucketsMayHaveMixedSchemaData", "safe bool"),
     Field("collectionUUID", "uuid"),
 )

@@ -17,66 +17,15 @@ from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.updates import Update
 from psdb_server.arguments.namespaces import BUCKETS
-from psdb_shardsvr.catalog.option_fields import GRANULARITIES
+from psdb_server.arguments.time_series import bucketing
 from psdb_store.records.collection import Collection
-
-
-def time_series_options(spec: Document) -> Document:
-    """Return a `timeseries` option, whose fields were checked, with its defaults.
-
-    Raises MongoError 72, 67 and 2 for what does not go together, and names that may not be.
-    """
-    options: Document = {"timeField": spec["timeField"]}
-    if "metaField" in spec:
-        options["metaField"] = spec["metaField"]
-    _check_names(options)
-    return options | _bucketing(spec)
-
-
-def _check_names(options: Document) -> None:
-    time_field, meta_field = options["timeField"], options.get("metaField")
-    for name, value in options.items():
-        if "\0" in value:
-            raise MongoError(
-                Code.BAD_VALUE,
-                "The 'timeField' or the 'metaField' cannot contain embedded null bytes",
-            )
-        if "." in value:
-            raise _refused(f"'{name}' must be a top-level field and not contain a '.'")
-    if meta_field in ("_id", time_field):
-        raise _refused("The 'metaField' cannot be \"_id\" or the same as the 'timeField'")
-    if meta_field is not None and (not time_field or time_field.startswith("$")):
-        raise MongoError(
-            Code.CANNOT_CREATE_INDEX, f"Index keys cannot contain the field '{time_field}'"
-        )
-
-
-def _bucketing(spec: Document) -> Document:
-    """Return granularity and span; both are kept for clients, as there are no buckets."""
-    granularity = spec.get("granularity")
-    spans = [spec.get("bucketMaxSpanSeconds"), spec.get("bucketRoundingSeconds")]
-    if spans == [None, None]:
-        name = granularity or "seconds"
-        return {"granularity": name, "bucketMaxSpanSeconds": GRANULARITIES[name]}
-    if granularity is not None and spans[1] is None and spans[0] == GRANULARITIES[granularity]:
-        return {"granularity": granularity, "bucketMaxSpanSeconds": spans[0]}
-    if granularity is not None:
-        raise _refused(
-            "Timeseries 'bucketMaxSpanSeconds' and 'bucketRoundingSeconds' cannot be set with "
-            "'granularity'"
-        )
-    if spans[0] != spans[1]:
-        raise _refused(
-            "Time-series 'bucketRoundingSeconds' must be equal to 'bucketMaxSpanSeconds'"
-        )
-    return {"bucketMaxSpanSeconds": spans[0], "bucketRoundingSeconds": spans[0]}
 
 
 def coarser(was: Document, change: Document) -> Document:
     """Return the `timeseries` option after a `collMod`, which may only make it coarser."""
     if not change:
         return was
-    changed = _bucketing(change)
+    changed = bucketing(change)
     if changed["bucketMaxSpanSeconds"] < was["bucketMaxSpanSeconds"]:
         raise _refused(
             "Invalid transition for timeseries.granularity. Can only transition from 'seconds' to "

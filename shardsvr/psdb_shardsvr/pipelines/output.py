@@ -19,6 +19,7 @@ from psdb_query.stages.ports import Batch
 from psdb_query.updates import Update, compile_update
 from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
+from psdb_server.arguments.out_target import replacement_options
 from psdb_shardsvr.catalog.collections import (
     check_database_case,
     collection_for_write,
@@ -26,8 +27,7 @@ from psdb_shardsvr.catalog.collections import (
     not_on_view,
     ready,
 )
-from psdb_shardsvr.catalog.option_fields import TIME_SERIES
-from psdb_shardsvr.catalog.timeseries import check_measurement, time_series_options
+from psdb_shardsvr.catalog.timeseries import check_measurement
 from psdb_shardsvr.outcomes import Outcomes
 from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
@@ -58,20 +58,11 @@ def _check_target(member: Member, db: str, name: str) -> Collection | None:
 async def out(ports: Ports, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
     """Replace the target by the documents of a pipeline."""
     member = ports.member
-    there = member.engine.collection(target.database, target.collection)
-    if target.time_series is not None and there is not None and not there.is_timeseries:
-        raise MongoError(
-            7268700,
-            "Cannot create a time-series collection from a non time-series collection or view.",
-        )
-    old = _check_target(member, target.database, target.collection)
-    if old is not None and old.is_capped:
-        raise MongoError(17152, f"namespace '{old.ns}' is capped so it can't be used for $out")
+    check_new_collection_name(target.database, target.collection)
+    old = member.engine.collection(target.database, target.collection)
+    options = replacement_options(target, None if old is None else old.options)
     name = f"{OUT_PREFIX}{member.world.random.uuid().hex()}"
     env = member.env()
-    options = dict(old.options) if old is not None else {}
-    if target.time_series is not None:
-        options = _time_series(old, target.time_series)
     check_database_case(member, target.database)
     made = await create_collection(member, target.database, name, options)
     try:
@@ -90,20 +81,6 @@ async def out(ports: Ports, target: OutTarget, batches: AsyncIterator[Batch]) ->
         if member.engine.collection(target.database, name) is made:
             await member.catalog(member.engine.drop_collection(made))
         raise
-
-
-def _time_series(old: Collection | None, spec: Document) -> Document:
-    """Return the options of the time-series collection that `$out` writes."""
-    wanted = time_series_options(TIME_SERIES(spec, "$out.timeseries"))
-    if old is None:
-        return {"timeseries": wanted}
-    if old.options["timeseries"] != wanted:
-        raise MongoError(
-            7406103,
-            "Time-series options provided must match the existing time-series collection, "
-            f"namespace '{old.ns}'",
-        )
-    return dict(old.options)
 
 
 async def _fill(ports: Ports, collection: Collection, batch: Batch, env: Env) -> None:

@@ -302,8 +302,9 @@ def test_out_to_a_time_series_collection(cluster: Cluster, spread: str) -> None:
     ]
     assert row["type"] == "timeseries"
     assert len(cluster.documents("series")) == len(cluster.documents(spread))
-    other = {"$out": {"db": "db", "coll": "series", "timeseries": {"timeField": "t"}}}
-    assert refused(cluster, spread, [other]) == 7406103
+    for mismatch in ({"timeField": "t"}, {"timeField": "at"}):  # an omitted option counts too
+        other = {"$out": {"db": "db", "coll": "series", "timeseries": mismatch}}
+        assert refused(cluster, spread, [other]) == 7406103
     cluster.command({"create": "ordinary"})
     other = {"$out": {"db": "db", "coll": "ordinary", "timeseries": series}}
     assert refused(cluster, spread, [other]) == 7268700
