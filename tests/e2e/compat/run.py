@@ -27,7 +27,7 @@ FILE_SECONDS_MAX: Final = 420.0
 RECORDS: Final = suite.CACHE / "records"
 REPORT: Final = suite.ROOT / "docs" / "reference" / "driver-tests.md"
 _INTRODUCTION: Final = f"""\
-`make compat` runs the synchronous test suite from the source distribution of PyMongo {suite.VERSION}
+`make compat` runs the synchronous tests in the source distribution of PyMongo {suite.VERSION}
 against PSDB and writes this page. A test is *not eligible* if it requires another topology, server
 version or feature. `tests/e2e/compat/known_failures.txt` gives the reason for each failure.
 
