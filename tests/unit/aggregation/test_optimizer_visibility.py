@@ -41,9 +41,13 @@ CASES = [
     case("unset", ORDER, [UNSET_SKU, {"$match": {"items.0": {"qty": 1}}}], WITHOUT_SKU),
     case("unset", ORDER, [UNSET_SKU, {"$match": {"$or": [{"items.0.sku": "a"}, {"x": 1}]}}], []),
     case("unset", NESTED, [{"$unset": "a.b.c"}, {"$match": {"a.b.0.0.c": 1}}], []),
-    case("exclusion", ORDER, [{"$project": {"items.sku": 0}}, {"$match": {"items.0.sku": "a"}}], []),
+    case(
+        "exclusion", ORDER, [{"$project": {"items.sku": 0}}, {"$match": {"items.0.sku": "a"}}], []
+    ),
     case("inclusion", ORDER, [{"$project": {"items.0": 1}}, {"$match": {"items.0.sku": "a"}}], []),
-    case("inclusion", ORDER, [{"$project": {"items.qty": 1}}, {"$match": {"items.0.sku": "a"}}], []),
+    case(
+        "inclusion", ORDER, [{"$project": {"items.qty": 1}}, {"$match": {"items.0.sku": "a"}}], []
+    ),
     case("set", ORDER, [{"$set": {"items.sku": "$$REMOVE"}}, {"$match": {"items.0.sku": "a"}}], []),
     case(
         "rename",
@@ -51,8 +55,13 @@ CASES = [
         [UNSET_SKU, {"$project": {"lines": "$items"}}, {"$match": {"lines.0.sku": "a"}}],
         [],
     ),
-    case("group", ORDER, [UNSET_SKU, {"$group": {"_id": "$items"}}, {"$match": {"_id.0.sku": "a"}}], []),
-]  # fmt: skip
+    case(
+        "group",
+        ORDER,
+        [UNSET_SKU, {"$group": {"_id": "$items"}}, {"$match": {"_id.0.sku": "a"}}],
+        [],
+    ),
+]
 
 
 @pytest.mark.parametrize("example", params(CASES))
@@ -101,8 +110,16 @@ def random_value(random: Random, depth: int = 3) -> Any:
     return {name: random_value(random, depth - 1) for name in names}
 
 
-def random_path(random: Random, names: tuple[str, ...] = NAMES, longest: int = 2) -> str:
-    return ".".join([random.choice(ROOTS), *random.choices(names, k=random.randint(0, longest))])
+def random_path(random: Random) -> str:
+    return ".".join([random.choice(ROOTS), *random.choices(NAMES, k=random.choice([0, 1, 1, 2]))])
+
+
+def with_array_indexes(random: Random, path: str) -> str:
+    """Return a path that a filter may use for the same data, such as `a.0.x` for `a.x`."""
+    parts = []
+    for name in path.split("."):
+        parts += [name, *random.choice([[], ["0"], ["0"], ["1"]])]
+    return ".".join(parts[: random.choice([2, 3, 3, 6])])
 
 
 def random_expression(random: Random) -> Any:
@@ -121,10 +138,11 @@ def random_expression(random: Random) -> Any:
     )
 
 
-def random_filter(random: Random) -> Doc:
+def random_filter(random: Random, target: str) -> Doc:
     kind = random.randrange(10)
     if kind == 0:
-        return {random.choice(["$and", "$or", "$nor"]): [random_filter(random) for _ in range(2)]}
+        operands = [random_filter(random, target), random_filter(random, random_path(random))]
+        return {random.choice(["$and", "$or", "$nor"]): operands}
     if kind == 1:
         return {"$expr": {"$gt": [random_expression(random), 1]}}
     condition = random.choice(
@@ -139,12 +157,12 @@ def random_filter(random: Random) -> Doc:
             {"$eq": {}},
         ]
     )
-    path = random_path(random, (*NAMES, "0", "1"), longest=3)
+    path = with_array_indexes(random, target)
     return {("_id" + path[1:] if kind == 2 else path): condition}
 
 
-def random_hiding_stage(random: Random) -> Doc:
-    path, other, root = random_path(random), random_path(random), random.choice(ROOTS)
+def random_hiding_stage(random: Random, path: str) -> Doc:
+    other, root = random_path(random), path.partition(".")[0]
     prune = {"$cond": [{"$eq": ["$x", 1]}, "$$PRUNE", "$$DESCEND"]}
     join = {"from": "other", "as": path}
     return random.choice(
@@ -170,10 +188,10 @@ def random_hiding_stage(random: Random) -> Doc:
     )
 
 
-def random_observing_stage(random: Random) -> Doc:
-    path = random_path(random)
+def random_observing_stage(random: Random, target: str) -> Doc:
     if random.randrange(3):
-        return {"$match": random_filter(random)}
+        return {"$match": random_filter(random, target)}
+    path = with_array_indexes(random, target)
     return random.choice(
         [
             {"$sort": {path: random.choice([1, -1])}},
@@ -189,10 +207,13 @@ def random_observing_stage(random: Random) -> Doc:
 def random_case(random: Random) -> Case:
     documents = [
         {"_id": number, "a": random_value(random), "b": random_value(random)}
-        for number in range(16)
+        for number in range(24)
     ]
-    pipeline = [random_hiding_stage(random) for _ in range(random.randint(1, 2))]
-    pipeline += [random_observing_stage(random) for _ in range(random.randint(1, 2))]
+    target = random_path(random)
+    pipeline = [random_hiding_stage(random, target)]
+    if random.randrange(3) == 0:
+        pipeline.insert(random.randrange(2), random_hiding_stage(random, random_path(random)))
+    pipeline += [random_observing_stage(random, target) for _ in range(random.randint(1, 2))]
     return Case("random", documents, pipeline, [], FOREIGN)
 
 
