@@ -1,14 +1,14 @@
-"""The pytest plugin: fixtures that start servers when a test first asks for them.
+"""The pytest plugin: fixtures that start servers when a test first requests them.
 
-| fixture | scope | gives |
+| fixture | scope | value |
 |---|---|---|
 | `psdb_standalone`, `psdb_replica_set`, `psdb_cluster` | session | a running deployment |
-| `mongo_db` | function | a pymongo `Database` of the test's own |
-| `async_mongo_db` | function | the same, an `AsyncDatabase`; for pytest-asyncio and anyio |
+| `mongo_db` | function | an empty PyMongo `Database`, private to the test |
+| `async_mongo_db` | function | the same as an `AsyncDatabase`, for pytest-asyncio and anyio |
 | `psdb_faults` | function | the deployment behind `mongo_db`; its faults end with the test |
 
-pytest loads this in every run of every project that has PSDB installed, so it imports nothing else
-before a fixture is used.
+pytest loads this module in every project that has PSDB installed, so it defers all other imports
+until a fixture is used.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ if TYPE_CHECKING:
 D = TypeVar("D", bound="Standalone | ReplicaSet | ShardedCluster")
 _KINDS: Final = ("standalone", "replica_set", "cluster")
 _SETTINGS: Final = {
-    "psdb_deployment": "what `mongo_db` is on: standalone, replica_set (default) or cluster",
-    "psdb_durability": "disk (default), or none: acknowledge writes before they are on the disk",
-    "psdb_members": "members of the replica set (3)",
-    "psdb_port": "where the servers of `mongo_db` listen, for tests that name a port (any)",
-    "psdb_replicas": "members of each shard of the cluster (1)",
-    "psdb_routers": "routers of the cluster (1)",
-    "psdb_shards": "shards of the cluster (2)",
-    "psdb_uri": "run the tests against this server; as --psdb-uri",
+    "psdb_deployment": "deployment behind `mongo_db`: standalone, replica_set (default) or cluster",
+    "psdb_durability": "disk (default), or none: acknowledge writes before they reach the disk",
+    "psdb_members": "number of replica set members (default: 3)",
+    "psdb_port": "port of the deployment behind `mongo_db` (default: any free port)",
+    "psdb_replicas": "number of members in each shard (default: 1)",
+    "psdb_routers": "number of routers (default: 1)",
+    "psdb_shards": "number of shards (default: 2)",
+    "psdb_uri": "run the tests against this server (same as --psdb-uri)",
 }
 _NUMBERS: Final = {
     "psdb_members": 3,
@@ -62,23 +62,27 @@ _numbers = itertools.count(1)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options and the settings of the configuration file."""
+    """Register the command-line options and the ini settings."""
     group = parser.getgroup("psdb", "servers for tests (PSDB)")
-    group.addoption("--psdb-uri", metavar="URI", help="run the tests against this server instead")
-    group.addoption("--psdb-deployment", choices=_KINDS, help="what `mongo_db` is on (replica_set)")
+    group.addoption("--psdb-uri", metavar="URI", help="use this server instead of starting PSDB")
+    group.addoption(
+        "--psdb-deployment",
+        choices=_KINDS,
+        help="deployment behind `mongo_db` (default: replica_set)",
+    )
     group.addoption(
         "--psdb-share",
         action="store_true",
         default=False,
-        help="with pytest-xdist: one deployment for all workers, not one for each",
+        help="with pytest-xdist: share one deployment among all workers",
     )
     for name, text in _SETTINGS.items():
         parser.addini(name, text)
-    parser.addini("psdb_share", "as --psdb-share", type="bool", default=False)
+    parser.addini("psdb_share", "same as --psdb-share", type="bool", default=False)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Refuse settings that make no sense before any test runs."""
+    """Reject invalid settings before any test runs."""
     _kind(config)
     _durability(config)
     for name in _NUMBERS:
@@ -86,7 +90,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _setting(config: pytest.Config, name: str, default: str) -> str:
-    """Return a setting, of the command line before the configuration file."""
+    """Return a setting. The command line takes precedence over the configuration file."""
     given = config.getoption(name, default=None)
     return str(given or config.getini(name) or default)
 
@@ -106,7 +110,7 @@ def _durability(config: pytest.Config) -> Any:
 
 
 def _kind(config: pytest.Config) -> str:
-    """Return what `mongo_db` is on."""
+    """Return the kind of deployment behind `mongo_db`."""
     kind = _setting(config, "psdb_deployment", "replica_set")
     if kind not in _KINDS:
         raise pytest.UsageError(f"psdb_deployment must be one of {', '.join(_KINDS)}, not '{kind}'")
@@ -114,14 +118,14 @@ def _kind(config: pytest.Config) -> str:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Let the servers' code be loaded while pytest collects further tests."""
-    wants = _FIXTURES.intersection(getattr(item, "fixturenames", ()))
+    """Start the test server early, so that its imports overlap with test collection."""
+    requested = _FIXTURES.intersection(getattr(item, "fixturenames", ()))
     config = item.config
     runs = not (config.option.collectonly or config.option.showfixtures)
-    if wants and runs and not _setting(config, "psdb_uri", ""):
+    if requested and runs and not _setting(config, "psdb_uri", ""):
         from psdb.testing import DeploymentError, control
 
-        with contextlib.suppress(DeploymentError):  # the fixture will say it
+        with contextlib.suppress(DeploymentError):  # the fixture reports the error
             control.begin()
 
 
@@ -136,7 +140,7 @@ def _is_shared(config: pytest.Config) -> bool:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
-    """Tell a worker where the servers are that all workers share."""
+    """Pass the control socket of the shared test server to an xdist worker."""
     if _is_shared(node.config):
         from psdb.testing import control
 
@@ -144,16 +148,16 @@ def pytest_configure_node(node: Any) -> None:
 
 
 def _worker(config: pytest.Config) -> dict[str, Any]:
-    """Return what the controller has told this worker; nothing in a run without workers."""
-    told: dict[str, Any] = getattr(config, "workerinput", {})
-    return told
+    """Return the input from the xdist controller, which is empty in a run without workers."""
+    worker_input: dict[str, Any] = getattr(config, "workerinput", {})
+    return worker_input
 
 
 # -- deployments -----------------------------------------------------------------------------------
 
 
 def _run(deployment: D, shared: tuple[str, str] | None) -> Iterator[D]:
-    """Start a deployment and stop it in the end; say in few words why it cannot be started."""
+    """Run a deployment for a fixture. A startup failure is reported without a traceback."""
     from psdb.testing import DeploymentError
 
     if shared is not None:
@@ -167,15 +171,15 @@ def _run(deployment: D, shared: tuple[str, str] | None) -> Iterator[D]:
 
 
 def _make(
-    config: pytest.Config, kind: str, *, anywhere: bool = False
+    config: pytest.Config, kind: str, *, any_port: bool = False
 ) -> Standalone | ReplicaSet | ShardedCluster:
-    """Describe the deployment that the settings ask for, but for their port if `anywhere`."""
+    """Create the configured deployment, unstarted. `any_port` overrides `psdb_port`."""
     from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 
     if _setting(config, "psdb_uri", ""):
         pytest.skip("needs a server that PSDB has started; the tests run against --psdb-uri")
     durability = _durability(config)
-    port = 0 if anywhere or kind != _kind(config) else _number(config, "psdb_port")
+    port = 0 if any_port or kind != _kind(config) else _number(config, "psdb_port")
     if kind == "standalone":
         return Standalone(port=port, durability=durability)
     if kind == "replica_set":
@@ -190,45 +194,48 @@ def _make(
 
 
 def _shared(config: pytest.Config, kind: str) -> tuple[str, str] | None:
-    """Return by which name and where a deployment is shared with other workers, if it is."""
+    """Return the arguments for `Deployment.share`, or None if workers do not share servers."""
     where = _worker(config).get(_SHARED)
     return None if where is None else (kind, where)
 
 
 @pytest.fixture(scope="session")
 def psdb_standalone(pytestconfig: pytest.Config) -> Iterator[Standalone]:
-    """Give a standalone server."""
-    made: Any = _make(pytestconfig, "standalone")
-    yield from _run(made, _shared(pytestconfig, "standalone"))
+    """A running standalone server, shared by all tests of the session."""
+    deployment: Any = _make(pytestconfig, "standalone")
+    yield from _run(deployment, _shared(pytestconfig, "standalone"))
 
 
 @pytest.fixture(scope="session")
 def psdb_replica_set(pytestconfig: pytest.Config) -> Iterator[ReplicaSet]:
-    """Give a replica set of three members, or of `psdb_members`."""
-    made: Any = _make(pytestconfig, "replica_set")
-    yield from _run(made, _shared(pytestconfig, "replica_set"))
+    """A running replica set of `psdb_members` members (default 3), shared by the session."""
+    deployment: Any = _make(pytestconfig, "replica_set")
+    yield from _run(deployment, _shared(pytestconfig, "replica_set"))
 
 
 @pytest.fixture(scope="session")
 def psdb_cluster(pytestconfig: pytest.Config) -> Iterator[ShardedCluster]:
-    """Give a sharded cluster; `psdb_shards`, `psdb_replicas` and `psdb_routers` say how large."""
-    made: Any = _make(pytestconfig, "cluster")
-    yield from _run(made, _shared(pytestconfig, "cluster"))
+    """A running sharded cluster, shared by all tests of the session.
+
+    The settings `psdb_shards`, `psdb_replicas` and `psdb_routers` determine its size.
+    """
+    deployment: Any = _make(pytestconfig, "cluster")
+    yield from _run(deployment, _shared(pytestconfig, "cluster"))
 
 
 @pytest.fixture(scope="session")
 def _psdb_breakable(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """Give what `mongo_db` is on in tests with faults: it is never shared with other workers."""
+    """The deployment for tests that inject faults. It is never shared with other workers."""
     kind = _kind(request.config)
     if _shared(request.config, kind) is None:
         yield request.getfixturevalue(f"psdb_{kind}")
     else:
-        yield from _run(_make(request.config, kind, anywhere=True), None)
+        yield from _run(_make(request.config, kind, any_port=True), None)
 
 
 @pytest.fixture
 def psdb_faults(_psdb_breakable: Any) -> Iterator[Any]:
-    """Give the deployment that `mongo_db` is on, to order faults; they end with the test."""
+    """The deployment behind `mongo_db`, for injecting faults. The faults end with the test."""
     yield _psdb_breakable
     _psdb_breakable.end_faults()
 
@@ -237,7 +244,7 @@ def psdb_faults(_psdb_breakable: Any) -> Iterator[Any]:
 
 
 class _Server:
-    """Where databases are: a deployment, or what --psdb-uri names."""
+    """The host of the test databases: a deployment, or the server named by --psdb-uri."""
 
     def __init__(self, uri: str, deployment: Any = None) -> None:
         from psdb.testing.deployments import HEARTBEAT_MS
@@ -248,7 +255,7 @@ class _Server:
         self._client: MongoClient[dict[str, Any]] | None = None
 
     def client(self) -> MongoClient[dict[str, Any]]:
-        """Return the client of `mongo_db`; a deployment closes its own before its servers end."""
+        """Return the client for `mongo_db`. A deployment closes its clients before it stops."""
         if self._client is None and self._deployment is not None:
             self._client = self._deployment.client()
         elif self._client is None:
@@ -258,14 +265,14 @@ class _Server:
         return self._client
 
     def close(self) -> None:
-        """Close what no deployment closes."""
+        """Close the client unless a deployment owns it."""
         if self._client is not None and self._deployment is None:
             self._client.close()
 
 
 @pytest.fixture(scope="session")
 def _psdb_servers() -> Iterator[dict[str, _Server]]:
-    """Keep the servers that databases are on, by their connection strings."""
+    """The servers that host test databases, by connection string."""
     servers: dict[str, _Server] = {}
     yield servers
     for server in servers.values():
@@ -274,12 +281,12 @@ def _psdb_servers() -> Iterator[dict[str, _Server]]:
 
 @pytest.fixture
 def _psdb_server(request: pytest.FixtureRequest, _psdb_servers: dict[str, _Server]) -> _Server:
-    """Give the server that this test's database is on."""
+    """The server that hosts this test's database."""
     deployment = None
     uri = _setting(request.config, "psdb_uri", "")
     if not uri:
-        breaks = "psdb_faults" in request.fixturenames
-        name = "_psdb_breakable" if breaks else f"psdb_{_kind(request.config)}"
+        injects_faults = "psdb_faults" in request.fixturenames
+        name = "_psdb_breakable" if injects_faults else f"psdb_{_kind(request.config)}"
         deployment = request.getfixturevalue(name)
         uri = deployment.uri
     return _psdb_servers.setdefault(uri, _Server(uri, deployment))
@@ -287,7 +294,7 @@ def _psdb_server(request: pytest.FixtureRequest, _psdb_servers: dict[str, _Serve
 
 @pytest.fixture
 def _psdb_name(request: pytest.FixtureRequest) -> str:
-    """Give a database name that no other test has, of this worker or another."""
+    """A database name that is unique across all tests and workers."""
     test = re.sub(r"\W+", "_", request.node.name, flags=re.ASCII)[:_NAME_CHARACTERS_MAX]
     worker = _worker(request.config).get("workerid", "main")
     return f"{test}_{worker}_{next(_numbers)}"
@@ -295,14 +302,14 @@ def _psdb_name(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def mongo_db(_psdb_server: _Server, _psdb_name: str) -> Iterator[Database[dict[str, Any]]]:
-    """Give an empty database of the test's own; it is dropped after the test."""
+    """An empty database that is private to the test and dropped after it."""
     client = _psdb_server.client()
     yield client[_psdb_name]
     client.drop_database(_psdb_name)
 
 
 def _async_fixture(*, for_asyncio: bool) -> Any:
-    """Make the fixture that gives an async database, as pytest-asyncio or anyio runs it."""
+    """Create the async database fixture for either pytest-asyncio or anyio."""
 
     async def database(
         _psdb_server: _Server, _psdb_name: str
@@ -315,8 +322,8 @@ def _async_fixture(*, for_asyncio: bool) -> Any:
             await client.drop_database(_psdb_name)
 
     if for_asyncio:
-        # What pytest_asyncio.fixture does, without an import of it: its strict mode takes it then.
-        setattr(database, "_force_asyncio_fixture", True)  # noqa: B010 -- no attribute for mypy
+        # Equivalent to pytest_asyncio.fixture, which strict mode requires, without importing it.
+        setattr(database, "_force_asyncio_fixture", True)  # noqa: B010 -- mypy rejects the assignment
     return pytest.fixture(database)
 
 
@@ -326,7 +333,7 @@ _psdb_asyncio_db = _async_fixture(for_asyncio=True)
 
 @pytest.fixture
 def async_mongo_db(request: pytest.FixtureRequest) -> AsyncDatabase[dict[str, Any]]:
-    """Give an empty database of the test's own for async code; it is dropped after the test."""
+    """Like `mongo_db`, but an `AsyncDatabase`. Requires pytest-asyncio or anyio."""
     library = "anyio" if "anyio_backend" in request.fixturenames else "asyncio"
     found: Any = request.getfixturevalue(f"_psdb_{library}_db")
     if hasattr(found, "__anext__"):

@@ -58,7 +58,7 @@ class Part:
 
 def python(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
     """Run Python in the project with more of an environment."""
-    paths = f"{ROOT / 'tests'}{os.pathsep}{ROOT / 'src'}"
+    paths = str(ROOT / "tests")
     return subprocess.run(
         [sys.executable, *arguments],
         cwd=ROOT,

@@ -1,17 +1,18 @@
-"""The fork server: has the servers' code loaded and forks a process for each that is wanted.
+"""The fork server: a process that imports the server code once and forks each server from it.
 
-Eleven interpreters that each import everything take seconds and hundreds of megabytes; a fork takes
-milliseconds and shares what was loaded. The fork server is forked off before there is an event
-loop, has one thread, and does nothing but fork and wait. What a server of another role needs is
-loaded with the first one.
+Starting eleven interpreters that each import everything takes seconds and hundreds of megabytes. A
+fork takes milliseconds and shares the loaded code. The fork server is created before any event
+loop, has one thread, and only forks and reaps children. The modules of a role are imported when the
+first server of that role starts.
 
-Orders and news are JSON lines on a socket: `{name, arguments, log}` in; `{name, pid}` and
-`{name, code}` out. When the socket closes, the fork server ends. A server's input is a pipe whose
-other end the supervisor holds, so that a server stops when the supervisor is gone. Servers of tests
-are killed then, and their folder is removed: nobody is left to do it.
+The protocol is JSON lines on a socket pair. A request is `{name, arguments, log}`, and the events
+are `{name, pid}` (started) and `{name, code}` (exited). The fork server exits when the socket
+closes. Each server's stdin is a pipe whose other end the supervisor holds, so servers stop when the
+supervisor dies. Test servers are killed instead and their directory is removed, because no other
+process is left to clean up.
 
-macOS ends a fork that uses its frameworks, as looking up a name does, unless it has become another
-program first. There each fork starts an interpreter of its own.
+macOS aborts a forked process that uses system frameworks (as name resolution does) before it calls
+exec. On macOS each child therefore executes a new interpreter.
 """
 
 from __future__ import annotations
@@ -34,10 +35,10 @@ from psdb.cli.options import build_parser
 from psdb_world import collector
 
 Main: TypeAlias = Callable[[list[str]], int]
-"""A program: it takes arguments and returns an exit code."""
+"""An entry point that takes arguments and returns an exit code."""
 
 EXECS = sys.platform == "darwin"
-"""Whether a fork becomes a new interpreter."""
+"""Whether each child executes a new interpreter after the fork."""
 _LINE_BYTES: Final = 65536
 _MODULES: Final = {
     "configsvr": ("psdb_configsvr.server", "psdb_shardsvr.commands.table"),
@@ -47,7 +48,7 @@ _MODULES: Final = {
 
 
 class Child:
-    """A server that runs, or ran."""
+    """A server process started by the fork server."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
@@ -55,31 +56,31 @@ class Child:
         self._ended = asyncio.Event()
 
     async def wait(self) -> int:
-        """Return its exit code when it has ended; minus a signal's number."""
+        """Wait for the process to exit. Return its exit code, or the negated signal number."""
         await self._ended.wait()
         assert self.returncode is not None
         return self.returncode
 
     def send(self, number: signal.Signals) -> None:
-        """Send it a signal, unless it has ended."""
+        """Send a signal, unless the process has exited."""
         if self.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
     def ended(self, code: int) -> None:
-        """Note its exit code."""
+        """Record the exit code and wake the waiters."""
         self.returncode = code
         self._ended.set()
 
 
 class ForkServer:
-    """The supervisor's side. Make it before there is an event loop.
+    """The supervisor's handle of the fork server. Create it before starting an event loop.
 
     Args:
-        roles: Of the servers that are wanted first.
-        main: The program that each server runs.
-        scratch: A folder that ends with the fork server, as the servers then do at once.
-
+        roles: The server roles whose modules are imported immediately.
+        main: The entry point of each server.
+        scratch: A temporary directory. If given, the fork server kills all servers and removes the
+            directory when it exits.
     """
 
     def __init__(self, roles: list[str], main: Main, scratch: Path | None = None) -> None:
@@ -93,40 +94,40 @@ class ForkServer:
         inner.close()
         os.close(lifeline)
         self._children: dict[str, Child] = {}
-        self._born: dict[str, asyncio.Future[Child]] = {}
+        self._starting: dict[str, asyncio.Future[Child]] = {}
         self._reader: asyncio.StreamReader
         self._writer: asyncio.StreamWriter
 
     async def connect(self) -> None:
-        """Take up the socket; comes before all else."""
+        """Attach the socket to the running event loop. Must be called first."""
         self._reader, self._writer = await asyncio.open_connection(sock=self._sock)
 
     async def listen(self) -> None:
-        """Take news until the fork server has ended."""
+        """Process start and exit events until the fork server exits."""
         while line := await self._reader.readline():
-            news: dict[str, Any] = json.loads(line)
-            name = news["name"]
-            if "pid" in news:
-                self._children[name] = child = Child(news["pid"])
-                self._born.pop(name).set_result(child)
+            event: dict[str, Any] = json.loads(line)
+            name = event["name"]
+            if "pid" in event:
+                self._children[name] = child = Child(event["pid"])
+                self._starting.pop(name).set_result(child)
             else:
-                self._children.pop(name).ended(news["code"])
+                self._children.pop(name).ended(event["code"])
 
     async def spawn(self, name: str, arguments: list[str], log: Path) -> Child:
-        """Start `psdb` with arguments; its output goes to the end of `log`."""
-        born: asyncio.Future[Child] = asyncio.get_running_loop().create_future()
-        self._born[name] = born
-        order = {"name": name, "arguments": arguments, "log": str(log)}
-        self._writer.write(json.dumps(order).encode() + b"\n")
-        return await born
+        """Start `psdb` with the given arguments, appending its stderr to `log`."""
+        started: asyncio.Future[Child] = asyncio.get_running_loop().create_future()
+        self._starting[name] = started
+        request = {"name": name, "arguments": arguments, "log": str(log)}
+        self._writer.write(json.dumps(request).encode() + b"\n")
+        return await started
 
     def close(self) -> None:
-        """End the fork server."""
+        """Stop the fork server."""
         self._writer.close()
 
 
 class _Forker:
-    """The fork server's own side."""
+    """The main loop of the fork server process."""
 
     def __init__(
         self, sock: socket.socket, lifeline: int, main: Main, scratch: Path | None
@@ -140,11 +141,11 @@ class _Forker:
         os.set_blocking(self._woken, False)
 
     def run(self, roles: list[str]) -> NoReturn:
-        """Fork what is ordered until the supervisor is gone."""
-        os.setsid()  # Ctrl-C is for the supervisor
+        """Serve requests until the supervisor closes the socket."""
+        os.setsid()  # Ctrl-C must reach only the supervisor
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_IGN)
-        _load(roles)
+        preload(roles)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._woken)
         selector = selectors.DefaultSelector()
@@ -156,7 +157,7 @@ class _Forker:
                 if key.fileobj is self._sock:
                     data = self._sock.recv(_LINE_BYTES)
                     if not data:
-                        self._end()
+                        self._exit_server()
                     *lines, rest = (rest + data).split(b"\n")
                     for line in lines:
                         self._fork(json.loads(line))
@@ -164,8 +165,8 @@ class _Forker:
                     os.read(self._wake, _LINE_BYTES)
                     self._reap()
 
-    def _end(self) -> NoReturn:
-        """End, and take along what belongs to a test."""
+    def _exit_server(self) -> NoReturn:
+        """Exit, after killing the servers of a test run and removing their data."""
         if self._scratch is not None:
             for pid in self._names:
                 os.kill(pid, signal.SIGKILL)
@@ -174,9 +175,9 @@ class _Forker:
             shutil.rmtree(self._scratch, ignore_errors=True)
         os._exit(0)
 
-    def _tell(self, news: dict[str, Any]) -> None:
+    def _send_event(self, event: dict[str, Any]) -> None:
         with contextlib.suppress(OSError):
-            self._sock.sendall(json.dumps(news).encode() + b"\n")
+            self._sock.sendall(json.dumps(event).encode() + b"\n")
 
     def _reap(self) -> None:
         while True:
@@ -187,24 +188,24 @@ class _Forker:
             if not pid:
                 return
             code = os.waitstatus_to_exitcode(status)
-            self._tell({"name": self._names.pop(pid), "code": code})
+            self._send_event({"name": self._names.pop(pid), "code": code})
 
-    def _fork(self, order: dict[str, Any]) -> None:
-        _load([order["arguments"][0]])
+    def _fork(self, request: dict[str, Any]) -> None:
+        preload([request["arguments"][0]])
         pid = os.fork()
         if pid:
-            self._names[pid] = order["name"]
-            self._tell({"name": order["name"], "pid": pid})
+            self._names[pid] = request["name"]
+            self._send_event({"name": request["name"], "pid": pid})
             return
         code = 1
         try:
-            self._become(order)
+            self._detach(request)
             if EXECS:
-                os.execv(sys.executable, [sys.executable, "-m", "psdb", *order["arguments"]])  # noqa: S606
-            code = self._main(order["arguments"])
-        except SystemExit as ending:
-            code = ending.code if isinstance(ending.code, int) else 1
-        except BaseException:  # noqa: BLE001 -- it may not go on as the fork server
+                os.execv(sys.executable, [sys.executable, "-m", "psdb", *request["arguments"]])  # noqa: S606
+            code = self._main(request["arguments"])
+        except SystemExit as stop:
+            code = stop.code if isinstance(stop.code, int) else 1
+        except BaseException:  # noqa: BLE001 -- a child must not return to the main loop
             import traceback
 
             traceback.print_exc()
@@ -213,8 +214,8 @@ class _Forker:
                 sys.stderr.flush()
             os._exit(code)
 
-    def _become(self, order: dict[str, Any]) -> None:
-        """Turn this fork into a process of its own."""
+    def _detach(self, request: dict[str, Any]) -> None:
+        """Give a new child its own session, signal handlers, standard streams and title."""
         os.setsid()
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGCHLD, signal.SIGINT, signal.SIGTERM):
@@ -227,7 +228,7 @@ class _Forker:
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, 1)
         os.close(null)
-        log = os.open(order["log"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+        log = os.open(request["log"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         os.dup2(log, 2)
         os.close(log)
         if EXECS:
@@ -236,11 +237,11 @@ class _Forker:
 
         from psdb.cli.tls_options import without_passwords
 
-        setproctitle(" ".join(["psdb", *without_passwords(order["arguments"])]))
+        setproctitle(" ".join(["psdb", *without_passwords(request["arguments"])]))
 
 
-def _load(roles: list[str]) -> None:
-    """Import what the servers of these roles need, and set it apart from the collector."""
+def preload(roles: list[str]) -> None:
+    """Import the modules of these roles and exclude them from garbage collection."""
     if EXECS:
         return
     wanted = [
@@ -254,9 +255,9 @@ def _load(roles: list[str]) -> None:
         wanted += _MODULES.get(role, ())
     if all(name in sys.modules for name in wanted):
         return
-    with collector.paused():  # it takes a seventh of the time, and finds nothing
+    with collector.paused():  # collecting here costs 1/7 of the time and frees nothing
         for name in wanted:
-            with contextlib.suppress(ImportError):  # it will be missed, and named, where it is used
+            with contextlib.suppress(ImportError):  # reported where the module is used
                 importlib.import_module(name)
     build_parser()
     collector.set_apart()

@@ -1,4 +1,4 @@
-"""Real servers for tests: a server, a replica set or a sharded cluster, and their faults.
+"""Start a standalone server, a replica set or a sharded cluster in a test, and inject faults.
 
     from psdb.testing import ReplicaSet
 
@@ -7,9 +7,10 @@
         with replica_set.kill_primary():
             things.insert_one({"name": "lamp"})  # the driver finds the next primary
 
-Each server is a process of its own behind a real socket; its data are in a temporary folder. All of
-it ends with the `with` block, and also when the process that runs the tests is killed. With pytest
-installed the fixtures of `psdb.pytest_plugin` are there without any import.
+Each server is a separate process that listens on a real socket and keeps its data in a temporary
+directory. The servers stop and the data is removed when the `with` block ends, and also when the
+test process is killed. Under pytest, the fixtures of `psdb.pytest_plugin` are available without an
+import.
 """
 
 from psdb.testing.control import DeploymentError

@@ -1,7 +1,8 @@
-"""The way to the process that holds up the servers (`psdb.testserver`).
+"""Client of the test server (`psdb.testserver`), the process that starts and stops deployments.
 
-There is one for each process that uses servers, started with the first. It ends with this process,
-however that ends, and takes servers and data along. Nothing of the server is imported here.
+Each test process starts one test server on first use. The test server exits when the test process
+does, even after a crash, and then kills its servers and removes their data. This module imports no
+server code.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import tempfile
 import threading
 from typing import Any, Final
 
-_KEPT: Final = frozenset(
+_INHERITED: Final = frozenset(
     {
         "PYTHONDONTWRITEBYTECODE",
         "PYTHONHOME",
@@ -27,30 +28,30 @@ _KEPT: Final = frozenset(
         "PYTHONUSERBASE",
     }
 )
-"""What the servers' Python is told of this one; the rest (-O, -W error) is the tests'."""
-_ANSWER_BYTES: Final = 65536
+"""The `PYTHON*` variables that servers inherit. Others (-O, -W) apply to the tests only."""
+_READ_BYTES: Final = 65536
 
 
 class DeploymentError(RuntimeError):
-    """A server cannot be started, or a fault not be ordered; the message says why."""
+    """A deployment could not be started, or a fault could not be injected."""
 
 
 class GoneError(DeploymentError):
-    """The process that held up the servers has ended, and they with it."""
+    """The test server has exited, and its deployments have stopped with it."""
 
 
 def _environment() -> dict[str, str]:
-    """Return this process's environment without what concerns the tests only."""
+    """Return the environment for the test server, without coverage and interpreter settings."""
     return {
         name: value
         for name, value in os.environ.items()
         if not name.startswith(("COV_CORE_", "COVERAGE_PROCESS_"))
-        and (name in _KEPT or not name.startswith("PYTHON"))
+        and (name in _INHERITED or not name.startswith("PYTHON"))
     }
 
 
 class _TestServer:
-    """The process that this one has started."""
+    """Handle of the test server process."""
 
     def __init__(self) -> None:
         self.owner = os.getpid()
@@ -60,7 +61,7 @@ class _TestServer:
                 "a server that runs elsewhere (pytest --psdb-uri)"
             )
         self._path = ""
-        # A pipe that nobody reads would fill up.
+        # A file rather than a pipe, which would fill up because it is read only after a failure.
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 -- `close` closes it
         self._process = subprocess.Popen(
             [sys.executable, "-P", "-m", "psdb.testserver"],
@@ -74,11 +75,11 @@ class _TestServer:
 
     @property
     def is_mine(self) -> bool:
-        """Whether this process has started it, and it runs."""
+        """Whether the test server is running and was started by this process, not by its parent."""
         return self.owner == os.getpid() and self._process.poll() is None
 
     def path(self) -> str:
-        """Return where it takes orders; wait until it does."""
+        """Wait until the test server listens, and return the path of its control socket."""
         if not self._path:
             assert self._process.stdout is not None
             self._path = self._process.stdout.readline().decode().strip()
@@ -90,7 +91,7 @@ class _TestServer:
         return self._path
 
     def close(self) -> None:
-        """End it, and all servers; a fork of the process that owns it leaves it alone."""
+        """Stop the test server and its deployments. Does nothing in a fork of the owner."""
         if self.owner == os.getpid():
             for file in (self._process.stdin, self._process.stdout, self._errors):
                 if file is not None:
@@ -103,27 +104,27 @@ _server: _TestServer | None = None
 
 
 def _begin() -> _TestServer:
-    global _server  # noqa: PLW0603 -- one for the process
+    global _server  # noqa: PLW0603 -- one per process
     if _server is None or not _server.is_mine:
         _server = _TestServer()
     return _server
 
 
 def begin() -> None:
-    """Start the test server and do not wait for it: somebody will need it soon."""
+    """Start the test server in the background, so that it is ready when a test needs it."""
     with _lock:
         _begin()
 
 
 def path() -> str:
-    """Return where orders are taken; start the test server when there is none."""
+    """Return the path of the control socket, starting the test server if necessary."""
     with _lock:
         return _begin().path()
 
 
 def _result(answer: bytes) -> Any:
     if not answer:
-        raise GoneError("the process that held up PSDB's servers has ended, and they with it")
+        raise GoneError("PSDB's test server has exited, and its deployments have stopped")
     found = json.loads(answer)
     if "error" in found:
         raise DeploymentError(found["error"])
@@ -131,18 +132,20 @@ def _result(answer: bytes) -> Any:
 
 
 def order(do: str, where: str, **arguments: Any) -> Any:
-    """Give an order and wait for what comes of it.
+    """Send a request to the test server and return its result.
 
     Args:
-        do: One of `psdb.testserver.service.ORDERS`.
-        where: The test server's socket, as `path` gave it.
-        arguments: The order's own.
+        do: The name of the request, a key of `psdb.testserver.service.HANDLERS`.
+        where: The path of the control socket, as returned by `path`.
+        arguments: The arguments of the request.
 
+    Raises:
+        DeploymentError: The request failed.
     """
     answer = b""
     with socket.socket(socket.AF_UNIX) as connection, contextlib.suppress(OSError):
         connection.connect(where)
         connection.sendall(json.dumps({"do": do, **arguments}).encode() + b"\n")
-        while data := connection.recv(_ANSWER_BYTES):
+        while data := connection.recv(_READ_BYTES):
             answer += data
     return _result(answer)

@@ -1,4 +1,4 @@
-"""The deployments that tests start, and what they can order of them."""
+"""Test deployments (standalone, replica set, sharded cluster) and their fault injection methods."""
 
 from __future__ import annotations
 
@@ -17,15 +17,16 @@ if TYPE_CHECKING:
 
 Durability: TypeAlias = Literal["disk", "none"]
 Member: TypeAlias = str | tuple[str, int | None]
-"""A server by its address, `host:port`, or as pymongo names it: `(host, port)`."""
+"""A server address: the string `host:port`, or the tuple `(host, port)` that PyMongo uses."""
 HEARTBEAT_MS: Final = 500
 _WAIT_SECONDS: Final = 30.0
 
 
 class Deployment:
-    """What all deployments have. Use `Standalone`, `ReplicaSet` or `ShardedCluster`.
+    """Base class of `Standalone`, `ReplicaSet` and `ShardedCluster`.
 
-    Each is a context manager, for `with` and `async with`; `start` and `stop` do the same by hand.
+    A deployment is a context manager for both `with` and `async with`. Outside such a block, call
+    `start` and `stop`.
     """
 
     def __init__(
@@ -36,32 +37,32 @@ class Deployment:
         parameters: Mapping[str, object] | None,
         **numbers: int,
     ) -> None:
-        words = {name: _word(value) for name, value in (parameters or {}).items()}
+        values = {name: _format_parameter(value) for name, value in (parameters or {}).items()}
         self._spec = {
             "kind": kind,
             "port": port,
             "durability": durability,
-            "parameters": words,
+            "parameters": values,
             **numbers,
         }
         self._shared: tuple[str, str] | None = None
-        self._where = ""
-        self._found: dict[str, Any] | None = None
+        self._socket_path = ""
+        self._description: dict[str, Any] | None = None
         self._clients: list[MongoClient[dict[str, Any]]] = []
         self._async_clients: list[AsyncMongoClient[dict[str, Any]]] = []
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     def start(self) -> Self:
-        """Start the servers and wait until they serve; return this object."""
-        if self._found is None:
-            name, self._where = self._shared or ("", path())
-            self._found = self._order("start", spec=self._spec, share=name)
+        """Start the servers, wait until they accept commands, and return this deployment."""
+        if self._description is None:
+            name, self._socket_path = self._shared or ("", path())
+            self._description = self._order("start", spec=self._spec, share=name)
         return self
 
     def stop(self) -> None:
-        """Close the clients that `client` has made, end the servers and remove their data."""
-        found, self._found = self._found, None
+        """Close the clients created by `client`, stop the servers and remove their data."""
+        found, self._description = self._description, None
         for client in self._clients:
             client.close()
         self._clients.clear()
@@ -70,12 +71,15 @@ class Deployment:
                 self._order("stop", number=found["number"])
 
     def share(self, name: str, where: str) -> None:
-        """Use what is shared by this name, once it is started; `stop` leaves it running.
+        """Share the deployment with other test processes. Call this method before `start`.
+
+        `stop` leaves a shared deployment running.
 
         Args:
-            name: Whoever starts it first says what it is like.
-            where: The socket of the test server, `psdb.testing.control.path()` of its process.
-
+            name: The name of the shared deployment. The first process to start it determines its
+                configuration.
+            where: The control socket of the test server that hosts the deployment, as returned by
+                `psdb.testing.control.path()` in the process that owns that server.
         """
         self._shared = name, where
 
@@ -105,23 +109,23 @@ class Deployment:
         await asyncio.to_thread(self.stop)
 
     def reset(self) -> None:
-        """End all faults and drop all databases: as new, within milliseconds."""
+        """End all faults and drop all user databases. This takes only milliseconds."""
         self._order("reset", number=self._number)
 
     def end_faults(self) -> None:
-        """End all faults; the data stay."""
+        """End all faults and keep the data."""
         self._order("end_faults", number=self._number)
 
     def _order(self, do: str, **arguments: Any) -> Any:
-        return order(do, self._where, **arguments)
+        return order(do, self._socket_path, **arguments)
 
-    # -- using it --------------------------------------------------------------------------------
+    # -- connecting ------------------------------------------------------------------------------
 
     @property
     def _running(self) -> dict[str, Any]:
-        if self._found is None:
-            raise DeploymentError(f"{type(self).__name__} does not run: use it in a `with` block")
-        return self._found
+        if self._description is None:
+            raise DeploymentError(f"{type(self).__name__} is not running: use a `with` block")
+        return self._description
 
     @property
     def _number(self) -> int:
@@ -130,7 +134,7 @@ class Deployment:
 
     @property
     def uri(self) -> str:
-        """The connection string, for any driver."""
+        """The connection string, which works with any driver."""
         uri: str = self._running["uri"]
         return uri
 
@@ -140,10 +144,10 @@ class Deployment:
         return list(self._running["members"])
 
     def client(self, **options: Any) -> MongoClient[dict[str, Any]]:
-        """Return a new `MongoClient`; `stop` closes it.
+        """Return a new `MongoClient` that is closed when the deployment stops.
 
-        Options are pymongo's. It looks at its servers twice a second, where pymongo's own default
-        is every ten seconds, so that tests of faults need not wait for that.
+        Keyword arguments are passed to PyMongo. `heartbeatFrequencyMS` defaults to 500 instead of
+        PyMongo's 10,000, so that the client notices a fault quickly.
         """
         from pymongo import MongoClient
 
@@ -153,7 +157,11 @@ class Deployment:
         return client
 
     def async_client(self, **options: Any) -> AsyncMongoClient[dict[str, Any]]:
-        """Return a new `AsyncMongoClient`, as `client` does. Leaving `async with` closes it."""
+        """Return a new `AsyncMongoClient`, with the same defaults as `client`.
+
+        The client is closed at the end of the deployment's `async with` block. Requires PyMongo 4.9
+        or newer.
+        """
         try:
             from pymongo import AsyncMongoClient
         except ImportError:
@@ -164,7 +172,7 @@ class Deployment:
         return client
 
     def __repr__(self) -> str:
-        where = "not started" if self._found is None else self._found["uri"]
+        where = "not started" if self._description is None else self._description["uri"]
         return f"<{type(self).__name__} {where}>"
 
     # -- faults ----------------------------------------------------------------------------------
@@ -173,33 +181,33 @@ class Deployment:
         return Fault(self._order, self._number, name, **arguments)
 
     def kill(self, member: Member) -> Fault:
-        """End a server at once (`kill -9`): nothing is flushed, answered or closed in order.
+        """Kill a server with SIGKILL: it does not flush data, send replies or close connections.
 
-        When the fault ends, the server is started again with its data.
+        When the fault ends, the server restarts with its data.
         """
         return self._fault("kill", member=_address(member))
 
     def pause(self, member: Member) -> Fault:
-        """Freeze a server: its sockets stay open and silent until the fault ends."""
+        """Suspend a server with SIGSTOP. Its sockets stay open but silent until the fault ends."""
         return self._fault("pause", member=_address(member))
 
     def restart(self, member: Member) -> Fault:
-        """Stop a server in order and start it again, or start one that was killed.
+        """Shut a server down cleanly and start it again, or start a server that was killed.
 
-        Returns when it serves. Nothing is left to be ended.
+        Returns when the server accepts commands. The returned fault has already ended.
         """
         return self._fault("restart", member=_address(member))
 
     def full_disk(self, member: Member) -> Fault:
-        """Let all writes to a server's disk fail.
+        """Make every write to a server's disk fail, as on a full disk.
 
-        When the fault ends, there is room again and the server is started anew: as after a real
-        one, it trusts its disk only then.
+        When the fault ends, the server is restarted, because a server does not write again after a
+        disk failure until it has recovered from its files.
         """
         return self._fault("full_disk", member=_address(member))
 
     def slow_disk(self, member: Member, ms: int) -> Fault:
-        """Let each sync of a server's disk take so much longer, until the fault ends."""
+        """Add `ms` milliseconds to every fsync of a server until the fault ends."""
         return self._fault("slow_disk", member=_address(member), ms=ms)
 
     def fail_command(
@@ -212,21 +220,23 @@ class Deployment:
         error_labels: Sequence[str] | None = None,
         member: Member | None = None,
     ) -> Fault:
-        """Let commands fail before they do anything.
+        """Make commands fail or block before they run, using the `failCommand` fail point.
+
+        At least one of `code`, `close_connection` and `block_ms` is required.
 
         Args:
-            commands: Their names, such as "insert"; none for all commands.
-            code: The error code of the answer.
-            times: After so many it is over; None for as long as the fault lasts.
-            close_connection: Close the connection instead of an answer.
-            block_ms: Wait for so long first; without a code the command is carried out then.
-            error_labels: Labels of the error instead of those that the server would give.
-            member: The server on which they fail. None for where clients send them: each router, or
-                who is the primary now.
-
+            commands: Command names, such as "insert". If none are given, all commands are affected.
+            code: The error code of the reply.
+            times: The number of commands to affect, or None for all until the fault ends.
+            close_connection: Close the connection instead of replying.
+            block_ms: Milliseconds to wait first. If no failure is given, the command then runs
+                normally.
+            error_labels: Error labels that replace the labels the server would attach.
+            member: The server on which the commands fail. The default is every router of a sharded
+                cluster, the current primary of a replica set, or the standalone server.
         """
         if code is None and not close_connection and not block_ms:
-            raise ValueError("say how it fails: code, close_connection or block_ms")
+            raise ValueError("one of code, close_connection and block_ms is required")
         data: dict[str, Any] = {"closeConnection": close_connection}
         data |= {"failCommands": commands} if commands else {"failAllCommands": True}
         if code is not None:
@@ -240,13 +250,12 @@ class Deployment:
 
 
 class Standalone(Deployment):
-    """One server without a replica set: no transactions, no change streams.
+    """A single server outside a replica set. It has no transactions or change streams.
 
     Args:
-        port: Where it listens; 0 for any free port.
-        durability: "none" acknowledges writes before they are on the disk.
-        parameters: Server parameters by name, as `--setParameter` takes them.
-
+        port: The port to listen on, or 0 for any free port.
+        durability: "none" acknowledges writes before they reach the disk.
+        parameters: Server parameters by name, as for `--setParameter`.
     """
 
     def __init__(
@@ -259,20 +268,20 @@ class Standalone(Deployment):
         super().__init__("standalone", port, durability, parameters)
 
 
-class _WithSets(Deployment):
-    """What deployments of several servers have."""
+class _MultiServerDeployment(Deployment):
+    """Base class of the deployments with several servers, which adds network faults."""
 
     def partition(self, *groups: Sequence[Member]) -> Fault:
-        """Cut groups of servers off from each other: what they send is lost without a word.
+        """Partition the network: traffic between the groups of servers is silently dropped.
 
-        With one group, the other is everybody else; with several, who is in none belongs to the
-        last. Clients reach all servers as before.
+        A single group is separated from all other servers. With several groups, unlisted servers
+        join the last group. Clients can still reach every server.
         """
         named = [[_address(member) for member in group] for group in groups]
         return self._fault("partition", groups=named)
 
     def delay(self, ms: int) -> Fault:
-        """Let everything between servers take so many milliseconds longer, each way."""
+        """Add `ms` milliseconds of latency, in each direction, to all traffic between servers."""
         if ms < 0:
             raise ValueError("a delay cannot be negative")
         return self._fault("delay", ms=ms)
@@ -286,15 +295,14 @@ class _WithSets(Deployment):
         return found
 
 
-class ReplicaSet(_WithSets):
+class ReplicaSet(_MultiServerDeployment):
     """A replica set.
 
     Args:
-        members: How many; all can become primary.
-        port: Where the first member listens; 0 for any free port.
-        durability: "none" acknowledges writes before they are on the disks.
-        parameters: Server parameters by name, as `--setParameter` takes them.
-
+        members: The number of members. Every member can become primary.
+        port: The port of the first member, or 0 for any free port.
+        durability: "none" acknowledges writes before they reach the disk.
+        parameters: Server parameters by name, as for `--setParameter`.
     """
 
     def __init__(
@@ -309,40 +317,42 @@ class ReplicaSet(_WithSets):
 
     @property
     def primary(self) -> str:
-        """The address of the primary; waits while there is none."""
+        """The address of the primary. Waits for an election if there is no primary."""
         return self.wait_for_primary()
 
     @property
     def secondaries(self) -> list[str]:
-        """The addresses of all others."""
+        """The addresses of all members except the primary."""
         primary = self.primary
         return [member for member in self.members if member != primary]
 
     def wait_for_primary(self, timeout: float = _WAIT_SECONDS) -> str:
-        """Wait until there is a primary; return its address. Times are seconds."""
+        """Wait up to `timeout` seconds for a primary and return its address."""
         return self._wait_for_primary(None, timeout)
 
     def kill_primary(self) -> Fault:
-        """End the primary at once, as `kill` does."""
+        """Kill the primary, as `kill` does."""
         return self._fault("kill_primary")
 
     def step_down(self, seconds: int = 60) -> Fault:
-        """Have the primary hand over; it is not elected again for so long, or until the end."""
+        """Make the primary step down.
+
+        It cannot be reelected for `seconds`, or until the fault ends.
+        """
         return self._fault("step_down", down_seconds=seconds)
 
 
-class ShardedCluster(_WithSets):
-    """A sharded cluster: clients speak to its routers.
+class ShardedCluster(_MultiServerDeployment):
+    """A sharded cluster. Clients connect to its routers.
 
     Args:
-        shards: How many; they are named "shard0", "shard1" and so on.
-        replicas: Members of each shard's replica set.
-        routers: How many.
-        config_servers: How many.
-        port: Where the first router listens; 0 for any free port.
-        durability: "none" acknowledges writes before they are on the disks.
-        parameters: Server parameters by name, as `--setParameter` takes them.
-
+        shards: The number of shards. They are named "shard0", "shard1" and so on.
+        replicas: The number of members in each shard's replica set.
+        routers: The number of routers.
+        config_servers: The number of config servers.
+        port: The port of the first router, or 0 for any free port.
+        durability: "none" acknowledges writes before they reach the disk.
+        parameters: Server parameters by name, as for `--setParameter`.
     """
 
     def __init__(
@@ -374,7 +384,7 @@ class ShardedCluster(_WithSets):
 
     @property
     def shards(self) -> dict[str, list[str]]:
-        """The addresses of each shard's members, by its name."""
+        """The addresses of each shard's members, by shard name."""
         return {
             name: list(members)
             for name, members in self._running["sets"].items()
@@ -387,34 +397,37 @@ class ShardedCluster(_WithSets):
         return list(self._running["sets"]["config"])
 
     def wait_for_primary(self, shard: str, timeout: float = _WAIT_SECONDS) -> str:
-        """Wait until a shard has a primary; return its address. Times are seconds."""
+        """Wait up to `timeout` seconds for a shard's primary and return its address."""
         return self._wait_for_primary(shard, timeout)
 
     def kill_primary(self, shard: str) -> Fault:
-        """End a shard's primary at once, as `kill` does."""
+        """Kill a shard's primary, as `kill` does."""
         return self._fault("kill_primary", shard=shard)
 
     def step_down(self, shard: str, seconds: int = 60) -> Fault:
-        """Have a shard's primary hand over; it is not elected again for so long."""
+        """Make a shard's primary step down.
+
+        It cannot be reelected for `seconds`, or until the fault ends.
+        """
         return self._fault("step_down", shard=shard, down_seconds=seconds)
 
     def lose_shard(self, shard: str) -> Fault:
-        """End all members of a shard at once; when the fault ends, they are started again."""
+        """Kill all members of a shard. They restart when the fault ends."""
         return self._fault("lose_set", shard=shard)
 
     def lose_config_servers(self) -> Fault:
-        """End all config servers at once; when the fault ends, they are started again."""
+        """Kill all config servers. They restart when the fault ends."""
         return self._fault("lose_set", shard="config")
 
     def move_chunk(self, ns: str, find: Mapping[str, Any], to: str) -> Fault:
-        """Move the chunk that a document is in to another shard; returns when it is there.
+        """Move the chunk that contains a document to another shard, and wait for the migration.
+
+        The chunk moves back when the fault ends.
 
         Args:
-            ns: The sharded collection, `database.collection`.
+            ns: The namespace of the sharded collection, `database.collection`.
             find: The document's shard key.
-            to: The name of the shard.
-
-        When the fault ends, the chunk moves back.
+            to: The name of the destination shard.
         """
         import bson
 
@@ -426,6 +439,6 @@ def _address(member: Member) -> str:
     return member if isinstance(member, str) else f"{member[0]}:{member[1]}"
 
 
-def _word(value: object) -> str:
-    """Return a parameter's value as the command line has it."""
+def _format_parameter(value: object) -> str:
+    """Format a parameter value for the command line."""
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,4 +1,4 @@
-"""Faults that a test has ordered."""
+"""The handle of an injected fault."""
 
 from __future__ import annotations
 
@@ -9,13 +9,12 @@ from typing import Any, Self
 
 
 class Fault:
-    """Something that is wrong with a deployment from now on, until `end`.
+    """An injected fault. It is active from its creation until `end` is called.
 
-    Used with `with` or `async with` it ends with the block.
+    As a context manager (`with` or `async with`), it ends when the block does.
 
     Attributes:
-        members: The addresses (`host:port`) of the servers that it concerns.
-
+        members: The addresses (`host:port`) of the affected servers.
     """
 
     def __init__(
@@ -30,12 +29,12 @@ class Fault:
 
     @property
     def member(self) -> str:
-        """The address of the server, where it concerns one."""
+        """The address of the affected server. Raises ValueError if there are several."""
         (member,) = self.members
         return member
 
     def end(self) -> None:
-        """Make it good again; a second time does nothing."""
+        """End the fault and undo its effect. Further calls do nothing."""
         self._order("end_fault", number=self._deployment, fault=self._number)
 
     def __enter__(self) -> Self:

@@ -1,1 +1,1 @@
-"""The process that holds up the servers of tests; `psdb.testing` is the tests' side of it."""
+"""The test server: a process that runs deployments and injects faults for `psdb.testing`."""

@@ -1,4 +1,4 @@
-"""`python -m psdb.testserver`: started by `psdb.testing`, which reads where it takes orders."""
+"""Entry point of the test server process, which `psdb.testing` starts."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from psdb.testserver.service import Service
 
 
-async def take_orders(service: Service) -> int:
-    """Say where orders are taken, and take them until the input ends."""
-    service.end_with_input()
-    path = service.folder / "orders"
-    await asyncio.start_unix_server(service.answer, path)
+async def serve_requests(service: Service) -> int:
+    """Print the path of the control socket, then serve requests until stdin is closed."""
+    service.end_on_stdin_close()
+    path = service.directory / "control"
+    await asyncio.start_unix_server(service.handle_connection, path)
     sys.stdout.write(f"{path}\n")
     sys.stdout.flush()
     await service.ended.wait()
@@ -25,4 +25,4 @@ async def take_orders(service: Service) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(run(take_orders, main))
+    sys.exit(run(serve_requests, main))

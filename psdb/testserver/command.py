@@ -1,4 +1,4 @@
-"""`psdb testserver`: servers for a test run in any language."""
+"""The `psdb testserver` command: a temporary deployment for a test suite in any language."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
     from psdb.testserver.service import Service
 
 EXIT_NOT_FOUND: Final = 127
-"""Of a command that cannot be started, as shells have it."""
+"""The exit code that shells use for a command that cannot be started."""
 URI_VARIABLE: Final = "MONGODB_URI"
 
 
 def run(options: argparse.Namespace, main: Main) -> int:
-    """Start what is asked for; run the command with it, or wait for the end."""
+    """Start the deployment, then run the given program or wait for a signal."""
 
     async def serve(service: Service) -> int:
-        answer = await service.carry_out({"do": "start", "spec": spec_of(options)})
+        answer = await service.execute({"do": "start", "spec": spec_of(options)})
         if "error" in answer:
             sys.stderr.write(f"psdb: {answer['error']}\n")
             return 1
@@ -40,7 +40,7 @@ def run(options: argparse.Namespace, main: Main) -> int:
 
 
 def spec_of(options: argparse.Namespace) -> dict[str, Any]:
-    """Return the deployment that the flags describe, as `Spec` takes it."""
+    """Return the fields of the `Spec` that the flags describe."""
     found: dict[str, Any] = {
         "port": options.port,
         "durability": options.durability,
@@ -60,7 +60,7 @@ def spec_of(options: argparse.Namespace) -> dict[str, Any]:
 
 
 async def _run_program(service: Service, program: list[str], uri: str) -> int:
-    """Run a command to its end; signals that end this process are passed on to it."""
+    """Run a program and return its exit code. A request to stop is forwarded as SIGTERM."""
     try:
         child = await asyncio.create_subprocess_exec(
             *program, env={**os.environ, URI_VARIABLE: uri}
@@ -69,13 +69,13 @@ async def _run_program(service: Service, program: list[str], uri: str) -> int:
         sys.stderr.write(f"psdb: cannot run {program[0]}: {error.strerror}\n")
         return EXIT_NOT_FOUND
 
-    async def pass_on() -> None:
+    async def forward_stop() -> None:
         await service.ended.wait()
         child.send_signal(signal.SIGTERM)
 
-    # Ctrl-C reaches the command as well, which ends as it sees fit.
+    # The terminal sends Ctrl-C to the program too, so the program decides when to exit.
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
-    passing = asyncio.ensure_future(pass_on())
+    forwarding = asyncio.ensure_future(forward_stop())
     code = await child.wait()
-    passing.cancel()
+    forwarding.cancel()
     return code if code >= 0 else 128 - code

@@ -1,4 +1,4 @@
-"""One deployment of a test: a server, a replica set or a sharded cluster, each process a fork."""
+"""The processes of one test deployment: a standalone server, replica set or sharded cluster."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import shutil
 import signal
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -28,30 +29,26 @@ T = TypeVar("T")
 START_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 20.0
 POLL_SECONDS: Final = 0.005
-ASK_SECONDS: Final = 10.0
+COMMAND_SECONDS: Final = 10.0
 STANDALONE: Final = "standalone"
 REPLICA_SET: Final = "rs0"
-_OWN_DATABASES: Final = frozenset({"admin", "config", "local"})
+_SYSTEM_DATABASES: Final = frozenset({"admin", "config", "local"})
 _LOG_LINES: Final = 5
 
 
 class DeploymentError(Exception):
-    """What a test asked for cannot be done; the message is for whoever reads the test's output."""
+    """A request from a test failed. The message appears in the test's output."""
 
 
 class Spec(Struct, frozen=True):
-    """What is wanted.
+    """The configuration of a deployment.
 
     Attributes:
         kind: `standalone`, `replica_set` or `sharded_cluster`.
-        members: Of the replica set, of each shard.
-        shards: How many.
-        config_servers: How many.
-        routers: How many.
-        port: Of the first server that clients use; 0 for any.
-        durability: As `--durability`.
-        parameters: Server parameters, as `--setParameter`.
-
+        members: The number of members in the replica set, or in each shard.
+        port: The port of the first server that clients use, or 0 for any free port.
+        durability: The value of `--durability`.
+        parameters: Server parameters, as for `--setParameter`.
     """
 
     kind: str
@@ -64,7 +61,7 @@ class Spec(Struct, frozen=True):
     parameters: dict[str, str] = field(default_factory=dict)
 
     def flags(self) -> list[str]:
-        """Return the flags of `psdb up` that each process gets."""
+        """Return the `psdb up` flags that apply to every process."""
         flags = [
             "--quiet",
             "--faults",
@@ -77,21 +74,21 @@ class Spec(Struct, frozen=True):
             flags += ["--setParameter", f"{name}={value}"]
         return flags
 
-    def layout(self, folder: Path, take: Callable[[int], int]) -> Layout:
-        """Lay out the processes, each at a port of its own; ValueError where there are none."""
+    def layout(self, directory: Path, reserve: Callable[[int], int]) -> Layout:
+        """Plan the processes and their ports. Raises ValueError if a count is out of range."""
         for name in ("members", "shards", "config_servers", "routers"):
             if not 1 <= getattr(self, name) <= MEMBERS_MAX:
                 raise ValueError(
                     f"{name.replace('_', ' ')} must be 1 to {MEMBERS_MAX}, not "
                     f"{getattr(self, name)}"
                 )
-        wanted = iter([self.port])  # those that clients use come first
+        wanted = iter([self.port])  # the server that clients use is planned first
 
         def free_port() -> int:
-            return take(next(wanted, 0))
+            return reserve(next(wanted, 0))
 
         if self.kind == STANDALONE:
-            return Layout(folder, (Process(STANDALONE, "shardsvr", "", free_port()),))
+            return Layout(directory, (Process(STANDALONE, "shardsvr", "", free_port()),))
         if self.kind == "replica_set":
             shape = Shape(replica_set=REPLICA_SET, replicas=self.members)
         else:
@@ -101,42 +98,42 @@ class Spec(Struct, frozen=True):
                 routers=self.routers,
                 config_servers=self.config_servers,
             )
-        return Layout.plan(folder, shape, 0, free_port)
+        return Layout.plan(directory, shape, 0, free_port)
 
 
 class Deployment:
-    """The processes of one layout, which end and begin as tests want it.
+    """Starts, stops and queries the processes of one layout through the fork server.
 
     Attributes:
-        layout: Names, roles and ports.
-
+        layout: The names, roles and ports of the processes.
+        processes: The same processes by address.
     """
 
-    def __init__(self, spec: Spec, folder: Path, fork_server: ForkServer, ports: Ports) -> None:
+    def __init__(self, spec: Spec, directory: Path, fork_server: ForkServer, ports: Ports) -> None:
         self._fork_server = fork_server
         self._ports = ports
-        self._folder = folder
+        self._directory = directory
         self._options = parse(["up", *spec.flags()])
         self._network = real_world().network
         self._running: dict[str, Child] = {}
         self._pools: dict[str, ConnectionPool] = {}
-        self.layout = spec.layout(folder, ports.take)
+        self.layout = spec.layout(directory, ports.reserve)
         self.processes = {process.address: process for process in self.layout.processes}
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Start all processes and make one deployment of them."""
+        """Start all processes, initiate the replica sets and add the shards."""
         if self.layout.processes[0].name == STANDALONE:
-            self._folder.mkdir(parents=True)
-            await self.begin(self.processes)
+            self._directory.mkdir(parents=True)
+            await self.start_members(self.processes)
             return
         world = real_world()
         self.layout.write(world.secrets)
         self._options.keyFile = str(self.layout.key_file)
-        await self._spawn(one for one in self.layout.processes if one.role != "router")
+        await self._spawn(process for process in self.layout.processes if process.role != "router")
         routers: list[asyncio.Task[None]] = []
-        formation = ClusterBootstrap(
+        bootstrap = ClusterBootstrap(
             self._network,
             self.layout,
             START_SECONDS_MAX,
@@ -145,9 +142,9 @@ class Deployment:
             ),
             poll_seconds=POLL_SECONDS,
         )
-        forming = asyncio.ensure_future(formation.form())
+        forming = asyncio.ensure_future(bootstrap.form())
         watching = [
-            asyncio.ensure_future(_cancel_at_end(child, forming))
+            asyncio.ensure_future(_cancel_on_exit(child, forming))
             for child in self._running.values()
         ]
         try:
@@ -155,99 +152,105 @@ class Deployment:
         except NotFormedError as error:
             raise DeploymentError(str(error)) from None
         except asyncio.CancelledError:
-            if why := self._why_ended():
-                raise DeploymentError(why) from None
+            if report := self._exit_report():
+                raise DeploymentError(report) from None
             raise
         finally:
             for task in watching:
                 task.cancel()
 
-    def _why_ended(self) -> str:
-        """Return what to say of the first process that has ended, "" where none has."""
+    def _exit_report(self) -> str:
+        """Describe the first process that has exited, or return "" if all are running."""
         for address, child in self._running.items():
             if child.returncode is not None:
-                return self.said(self.processes[address], f"ended with code {child.returncode}")
+                return self.describe(
+                    self.processes[address], f"exited with code {child.returncode}"
+                )
         return ""
 
-    def said(self, process: Process, what: str) -> str:
-        """Say what happened to a process, with the last lines of its log."""
+    def describe(self, process: Process, event: str) -> str:
+        """Describe an event of a process, followed by the last lines of its log."""
         log = self.layout.log(process)
         text = log.read_text(encoding="utf-8", errors="replace") if log.exists() else ""
         lines = text.splitlines()[-_LOG_LINES:]
-        return "\n  ".join([f"{process.name} at {process.address} {what}", *lines])
+        return "\n  ".join([f"{process.name} at {process.address} {event}", *lines])
 
     async def stop(self) -> None:
-        """End all at once: nobody wants the data."""
+        """Kill all processes and remove their data, which makes a clean shutdown unnecessary."""
         for pool in self._pools.values():
             await pool.close()
         await self.kill(self.processes)
         for process in self.layout.processes:
-            self._ports.give_back(process.port)
-        await asyncio.to_thread(shutil.rmtree, self._folder, ignore_errors=True)
+            self._ports.release(process.port)
+        await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
 
     # -- processes -------------------------------------------------------------------------------
 
     async def _spawn(self, processes: Iterable[Process]) -> None:
         for process in processes:
             arguments = command_line(self._options, self.layout, process)
-            name = f"{self._folder.name}/{process.name}"
+            name = f"{self._directory.name}/{process.name}"
             self._running[process.address] = await self._fork_server.spawn(
                 name, arguments, self.layout.log(process)
             )
 
-    def runs(self, address: str) -> bool:
-        """Tell whether the process at an address runs, or is paused."""
+    def is_running(self, address: str) -> bool:
+        """Return whether the process at an address is alive. A paused process is alive."""
         child = self._running.get(address)
         return child is not None and child.returncode is None
 
     def signal(self, addresses: Iterable[str], number: signal.Signals) -> None:
-        """Send a signal to those that run."""
+        """Send a signal to each of the processes that is alive."""
         for address in addresses:
             if address in self._running:
                 self._running[address].send(number)
 
     async def kill(self, addresses: Iterable[str]) -> None:
-        """End processes as a power cut does, but for what the system has in its buffers."""
-        wanted = [address for address in addresses if self.runs(address)]
+        """Kill processes with SIGKILL. Unlike a power failure, this keeps the OS page cache."""
+        wanted = [address for address in addresses if self.is_running(address)]
         self.signal(wanted, signal.SIGKILL)
         for address in wanted:
             await self._running[address].wait()
 
-    async def end(self, address: str) -> None:
-        """End a process in order, as far as it can be."""
+    async def shut_down(self, address: str) -> None:
+        """Shut a process down cleanly, and kill it if that takes too long."""
         self.signal([address], signal.SIGCONT)
         self.signal([address], signal.SIGTERM)
-        if self.runs(address):
+        if self.is_running(address):
             try:
                 async with asyncio.timeout(STOP_SECONDS_MAX):
                     await self._running[address].wait()
             except TimeoutError:
                 await self.kill([address])
 
-    async def begin(self, addresses: Iterable[str]) -> None:
-        """Start those that do not run, and wait until they serve."""
-        wanted = [address for address in addresses if not self.runs(address)]
+    async def start_members(self, addresses: Iterable[str]) -> None:
+        """Start each of the processes that is not running, and wait until it accepts commands."""
+        wanted = [address for address in addresses if not self.is_running(address)]
         for address in wanted:
             if address in self._pools:
                 self._pools[address].clear()
         await self._spawn(self.processes[address] for address in wanted)
         for address in wanted:
             process = self.processes[address]
-            await self.until(f"{process.name} serves", lambda one=address: self._serves(one))  # type: ignore[misc]
+            await self.wait_until(
+                f"{process.name} accepts commands", partial(self._is_ready, address)
+            )
 
-    async def _serves(self, address: str) -> bool:
-        if not self.runs(address):
+    async def _is_ready(self, address: str) -> bool:
+        if not self.is_running(address):
             code = self._running[address].returncode
-            raise DeploymentError(self.said(self.processes[address], f"ended with code {code}"))
+            raise DeploymentError(
+                self.describe(self.processes[address], f"exited with code {code}")
+            )
         hello = await self.command(address, {"hello": 1})
         return bool(hello["isWritablePrimary"] or hello.get("secondary"))
 
-    # -- asking ----------------------------------------------------------------------------------
+    # -- commands --------------------------------------------------------------------------------
 
     async def command(
-        self, address: str, command: Document, db: str = "admin", seconds: float = ASK_SECONDS
+        self, address: str, command: Document, db: str = "admin", seconds: float = COMMAND_SECONDS
     ) -> Document:
-        """Run a command on one process; raises MongoError."""
+        """Run a command on one process. Raises MongoError if it fails."""
         pool = self._pools.get(address)
         if pool is None:
             pool = self._pools[address] = ConnectionPool(
@@ -255,26 +258,29 @@ class Deployment:
             )
         return await pool.command(db, command, timeout_seconds=seconds)
 
-    async def until(
-        self, what: str, ask: Callable[[], Awaitable[T | None]], seconds: float = START_SECONDS_MAX
+    async def wait_until(
+        self,
+        condition: str,
+        probe: Callable[[], Awaitable[T | None]],
+        seconds: float = START_SECONDS_MAX,
     ) -> T:
-        """Ask until there is an answer."""
+        """Poll until `probe` returns a true value. Raises DeploymentError after `seconds`."""
         reason = ""
         try:
             async with asyncio.timeout(seconds):
                 while True:
                     try:
-                        if answer := await ask():
+                        if answer := await probe():
                             return answer
                     except MongoError as error:
                         reason = f": {error}"
                     await asyncio.sleep(POLL_SECONDS)
         except TimeoutError:
             raise DeploymentError(
-                f"gave up waiting until {what} after {seconds:g} s{reason}"
+                f"timed out after {seconds:g} s waiting until {condition}{reason}"
             ) from None
 
-    # -- sets ------------------------------------------------------------------------------------
+    # -- replica sets ----------------------------------------------------------------------------
 
     @property
     def uri(self) -> str:
@@ -284,49 +290,49 @@ class Deployment:
         return self.layout.uri
 
     def sets(self) -> dict[str, list[str]]:
-        """Return the addresses of each replica set's members, by its name."""
+        """Return the addresses of each replica set's members, by set name."""
         return {
             name: [member.address for member in members]
             for name, members in self.layout.replica_sets().items()
         }
 
     async def primary(self, name: str) -> str | None:
-        """Return a set's primary, of two that both say so the later one."""
+        """Return a set's primary. If two members claim the role, the later election wins."""
         found = []
         for address in self.sets()[name]:
-            if not self.runs(address):
+            if not self.is_running(address):
                 continue
             try:
                 hello = await self.command(address, {"hello": 1}, seconds=0.3)
             except MongoError:
-                continue  # it is paused, or has just ended
+                continue  # the member is paused or has just exited
             if hello["isWritablePrimary"]:
                 found.append((hello["electionId"], address))
         return max(found)[1] if found else None
 
-    async def front(self) -> str:
-        """Return where commands of clients go: a router, the primary, the only server."""
+    async def client_address(self) -> str:
+        """Return the address that clients use: a router, the primary or the standalone server."""
         routers = self.layout.of_role("router")
         if routers:
             return routers[0].address
         if self.layout.processes[0].name == STANDALONE:
             return self.layout.processes[0].address
-        return await self.until("there is a primary", lambda: self.primary(REPLICA_SET))
+        return await self.wait_until("there is a primary", lambda: self.primary(REPLICA_SET))
 
-    async def empty(self) -> None:
-        """Drop all databases but the servers' own."""
-        front = await self.front()
-        listed = await self.command(front, {"listDatabases": 1, "nameOnly": True})
-        names = {one["name"] for one in listed["databases"]} - _OWN_DATABASES
+    async def drop_databases(self) -> None:
+        """Drop all databases except admin, config and local."""
+        client_address = await self.client_address()
+        listed = await self.command(client_address, {"listDatabases": 1, "nameOnly": True})
+        names = {row["name"] for row in listed["databases"]} - _SYSTEM_DATABASES
         await asyncio.gather(
             *(
-                self.command(front, {"dropDatabase": 1}, name, START_SECONDS_MAX)
+                self.command(client_address, {"dropDatabase": 1}, name, START_SECONDS_MAX)
                 for name in sorted(names)
             )
         )
 
 
-async def _cancel_at_end(child: Child, work: asyncio.Future[None]) -> None:
-    """Cancel work that cannot be done any more when a process has ended."""
+async def _cancel_on_exit(child: Child, work: asyncio.Future[None]) -> None:
+    """Cancel `work` when a process that it depends on exits."""
     await child.wait()
     work.cancel()

@@ -1,7 +1,8 @@
-"""The faults that tests order, each with the way back.
+"""Fault injection for test deployments: process, network, disk and command faults.
 
-A fault is a function of `Disturbances` and its arguments that does it and returns whom it concerns
-and how it is undone. `FAULTS` is the table of them: to add one, write the function and its row.
+Each fault is a function that takes the `FaultInjector` and the request's arguments, applies the
+fault, and returns the affected members and an undo action. To add a fault, write such a function
+and list it in `FAULTS`.
 """
 
 from __future__ import annotations
@@ -25,131 +26,127 @@ CONFIG: Final = "config"
 
 
 class Fault(Struct, frozen=True):
-    """What was done.
+    """A fault that has been applied.
 
     Attributes:
-        members: The addresses of those that it concerns.
-        undo: Ends it; None where nothing is left to be ended.
-
+        members: The addresses of the affected servers.
+        undo: Ends the fault. None if the fault has no lasting effect.
     """
 
     members: list[str]
     undo: Callable[[], Awaitable[object]] | None = None
 
 
-class Disturbances:
-    """What is wrong with a deployment now.
+class FaultInjector:
+    """Applies faults to one deployment and tracks the active ones.
 
     Attributes:
-        deployment: The processes.
-        paused: Those that are stopped with their sockets open.
-        cuts: Groups that do not reach each other, by fault.
-        delays: Milliseconds between processes, by fault.
-        full: Those whose disk is full.
-        slow: How much longer a sync takes those whose disk is slow, in milliseconds.
-
+        paused: The addresses of the processes suspended by SIGSTOP.
+        partitions: The groups of each network partition, by fault number.
+        delays: The network delay in milliseconds, by fault number.
+        full_disks: The addresses of the servers whose disk is full.
+        slow_disks: The additional fsync time in milliseconds, by address.
     """
 
     def __init__(self, deployment: Deployment) -> None:
         self.deployment = deployment
         self.paused: set[str] = set()
-        self.cuts: dict[int, list[list[str]]] = {}
+        self.partitions: dict[int, list[list[str]]] = {}
         self.delays: dict[int, int] = {}
-        self.full: set[str] = set()
-        self.slow: dict[str, int] = {}
+        self.full_disks: set[str] = set()
+        self.slow_disks: dict[str, int] = {}
         self.numbers = itertools.count(1)
-        self._under_way: dict[int, Fault] = {}
+        self._active: dict[int, Fault] = {}
 
-    async def order(self, name: str, arguments: Document) -> Document:
-        """Carry out a fault; return its number and whom it concerns."""
+    async def inject(self, name: str, arguments: Document) -> Document:
+        """Apply a fault and return its number and the affected members."""
         if name not in FAULTS:
-            raise DeploymentError(f"there is no fault '{name}'")
+            raise DeploymentError(f"unknown fault '{name}'")
         fault = await FAULTS[name](self, arguments)
         number = next(self.numbers)
         if fault.undo is not None:
-            self._under_way[number] = fault
+            self._active[number] = fault
         return {"fault": number, "members": fault.members}
 
     async def end(self, number: int) -> None:
-        """Undo a fault; one that has ended is left alone."""
-        fault = self._under_way.pop(number, None)
+        """Undo a fault. Does nothing if it has already ended."""
+        fault = self._active.pop(number, None)
         if fault is not None and fault.undo is not None:
             await fault.undo()
 
     async def end_all(self) -> None:
-        """Undo all, the last one first."""
-        for number in sorted(self._under_way, reverse=True):
+        """Undo all faults in reverse order."""
+        for number in sorted(self._active, reverse=True):
             await self.end(number)
 
     async def heal(self) -> None:
-        """End the faults of the network."""
-        for number in (*self.cuts, *self.delays):
-            self.cuts.pop(number, None)
+        """End all partitions and delays."""
+        for number in (*self.partitions, *self.delays):
+            self.partitions.pop(number, None)
             self.delays.pop(number, None)
-        await self.tell()
+        await self.sync_faults()
 
-    # -- what the functions below use --------------------------------------------------------------
+    # -- helpers for the fault functions ---------------------------------------------------------
 
-    def chosen(self, arguments: Document, *, role: str = "member") -> str:
-        """Return the address of the process that the arguments name."""
-        wanted = arguments[role]
+    def member_address(self, arguments: Document) -> str:
+        """Return the address of the member that the arguments name by address or by name."""
+        wanted = arguments["member"]
         if wanted in self.deployment.processes:
             return str(wanted)
         for address, process in self.deployment.processes.items():
             if process.name == wanted:
                 return address
         known = ", ".join(self.deployment.processes)
-        raise DeploymentError(f"'{wanted}' is none of the members: {known}")
+        raise DeploymentError(f"'{wanted}' is not a member; the members are {known}")
 
     def set_name(self, arguments: Document) -> str:
-        """Return the replica set that is meant: the only one, or the shard that is named."""
+        """Return the replica set that the arguments refer to: a named shard, or the only set."""
         sets = self.deployment.sets()
         wanted = arguments.get("shard") or REPLICA_SET
         if wanted in sets:
             return str(wanted)
         if not sets:
-            raise DeploymentError("a standalone server has no primary to lose")
+            raise DeploymentError("a standalone server has no primary")
         shards = ", ".join(name for name in sets if name != CONFIG)
         if arguments.get("shard") is None:
-            raise DeploymentError(f"say which shard: {shards}")
-        raise DeploymentError(f"'{wanted}' is none of the shards: {shards}")
+            raise DeploymentError(f"a shard is required; the shards are {shards}")
+        raise DeploymentError(f"'{wanted}' is not a shard; the shards are {shards}")
 
     async def primary(self, arguments: Document) -> str:
-        """Wait for the primary of the set that is meant; return its address."""
+        """Wait for the primary of the set that the arguments refer to, and return its address."""
         name = self.set_name(arguments)
-        return await self.deployment.until(
+        return await self.deployment.wait_until(
             f"{name} has a primary",
             lambda: self.deployment.primary(name),
             arguments.get("seconds") or 30.0,
         )
 
-    async def begin(self, addresses: list[str]) -> None:
-        """Start processes that have ended, and tell them what is wrong."""
+    async def start_members(self, addresses: list[str]) -> None:
+        """Restart stopped processes and reapply the active network and disk faults to them."""
         self.paused.difference_update(addresses)
-        await self.deployment.begin(addresses)
-        if self.cuts or self.delays or self.slow:
+        await self.deployment.start_members(addresses)
+        if self.partitions or self.delays or self.slow_disks:
             for address in addresses:
-                await self.tell_one(address)
+                await self.sync_faults_to(address)
 
-    async def tell(self) -> None:
-        """Tell all processes that can hear it what is wrong with network and disk."""
+    async def sync_faults(self) -> None:
+        """Send the current network and disk faults to every process that can respond."""
         await asyncio.gather(
             *(
-                self.tell_one(address)
+                self.sync_faults_to(address)
                 for address in self.deployment.processes
-                if self.deployment.runs(address) and address not in self.paused
+                if self.deployment.is_running(address) and address not in self.paused
             )
         )
 
-    async def tell_one(self, address: str) -> None:
-        """Tell one process."""
+    async def sync_faults_to(self, address: str) -> None:
         others = {
             other
-            for groups in self.cuts.values()
-            for own in groups
-            if address in own
+            for groups in self.partitions.values()
+            for side in groups
+            if address in side
             for group in groups
-            if group is not own
+            if group is not side
             for other in group
         }
         await self.deployment.command(
@@ -158,8 +155,8 @@ class Disturbances:
                 "_psdbFaults": 1,
                 "cutOff": sorted(others),
                 "delayMS": max(self.delays.values(), default=0),
-                "diskFull": address in self.full,
-                "syncMS": self.slow.get(address, 0),
+                "diskFull": address in self.full_disks,
+                "syncMS": self.slow_disks.get(address, 0),
             },
         )
 
@@ -167,201 +164,206 @@ class Disturbances:
 # -- processes -------------------------------------------------------------------------------------
 
 
-async def _lose(now: Disturbances, addresses: list[str]) -> Fault:
-    await now.deployment.kill(addresses)
-    return Fault(addresses, lambda: now.begin(addresses))
+async def _kill_members(injector: FaultInjector, addresses: list[str]) -> Fault:
+    await injector.deployment.kill(addresses)
+    return Fault(addresses, lambda: injector.start_members(addresses))
 
 
-async def kill(now: Disturbances, arguments: Document) -> Fault:
-    """End a member at once; undone, it is started again."""
-    return await _lose(now, [now.chosen(arguments)])
+async def kill(injector: FaultInjector, arguments: Document) -> Fault:
+    """Kill a member. Undo restarts it."""
+    return await _kill_members(injector, [injector.member_address(arguments)])
 
 
-async def kill_primary(now: Disturbances, arguments: Document) -> Fault:
-    """End a set's primary at once."""
-    return await _lose(now, [await now.primary(arguments)])
+async def kill_primary(injector: FaultInjector, arguments: Document) -> Fault:
+    """Kill the primary of a replica set. Undo restarts it."""
+    return await _kill_members(injector, [await injector.primary(arguments)])
 
 
-async def lose_set(now: Disturbances, arguments: Document) -> Fault:
-    """End all members of a shard, or all config servers."""
-    return await _lose(now, now.deployment.sets()[now.set_name(arguments)])
+async def lose_set(injector: FaultInjector, arguments: Document) -> Fault:
+    """Kill all members of a shard, or all config servers. Undo restarts them."""
+    return await _kill_members(injector, injector.deployment.sets()[injector.set_name(arguments)])
 
 
-async def pause(now: Disturbances, arguments: Document) -> Fault:
-    """Stop a process with its sockets open; nobody is told."""
-    address = now.chosen(arguments)
-    now.deployment.signal([address], signal.SIGSTOP)
-    now.paused.add(address)
+async def pause(injector: FaultInjector, arguments: Document) -> Fault:
+    """Suspend a process. Its sockets stay open, so its peers see only silence."""
+    address = injector.member_address(arguments)
+    injector.deployment.signal([address], signal.SIGSTOP)
+    injector.paused.add(address)
 
     async def resume() -> None:
-        now.paused.discard(address)
-        now.deployment.signal([address], signal.SIGCONT)
-        if now.deployment.runs(address):
-            await now.tell_one(address)
+        injector.paused.discard(address)
+        injector.deployment.signal([address], signal.SIGCONT)
+        if injector.deployment.is_running(address):
+            await injector.sync_faults_to(address)
 
     return Fault([address], resume)
 
 
-async def restart(now: Disturbances, arguments: Document) -> Fault:
-    """End a member in order and start it again; one that does not run is started."""
-    address = now.chosen(arguments)
-    await now.deployment.end(address)
-    await now.begin([address])
+async def restart(injector: FaultInjector, arguments: Document) -> Fault:
+    """Shut a member down cleanly if it is running, then start it."""
+    address = injector.member_address(arguments)
+    await injector.deployment.shut_down(address)
+    await injector.start_members([address])
     return Fault([address])
 
 
-async def step_down(now: Disturbances, arguments: Document) -> Fault:
-    """Have the primary step down; undone, it may be elected again."""
-    address = await now.primary(arguments)
+async def step_down(injector: FaultInjector, arguments: Document) -> Fault:
+    """Make the primary step down. Undo makes it electable again."""
+    address = await injector.primary(arguments)
     seconds = arguments["down_seconds"]
-    await now.deployment.command(
+    await injector.deployment.command(
         address,
         {"replSetStepDown": seconds, "secondaryCatchUpPeriodSecs": min(10, seconds)},
         seconds=20.0,
     )
 
-    async def thaw() -> None:
-        if now.deployment.runs(address) and address not in now.paused:
+    async def unfreeze() -> None:
+        if injector.deployment.is_running(address) and address not in injector.paused:
             try:
-                await now.deployment.command(address, {"replSetFreeze": 0})
-            except MongoError:  # it is the primary again
+                await injector.deployment.command(address, {"replSetFreeze": 0})
+            except MongoError:  # the member has already been reelected
                 return
 
-    return Fault([address], thaw)
+    return Fault([address], unfreeze)
 
 
 # -- network and disk ------------------------------------------------------------------------------
 
 
-async def partition(now: Disturbances, arguments: Document) -> Fault:
-    """Cut groups of members off from each other; those of no group are with the last one."""
-    groups = [[now.chosen({"member": one}) for one in group] for group in arguments["groups"]]
+async def partition(injector: FaultInjector, arguments: Document) -> Fault:
+    """Partition the network between groups of members. Unlisted members join the last group."""
+    groups = [
+        [injector.member_address({"member": member}) for member in group]
+        for group in arguments["groups"]
+    ]
     named = [address for group in groups for address in group]
     if len(named) != len(set(named)):
         raise DeploymentError("a member is in two groups")
-    rest = [address for address in now.deployment.processes if address not in named]
+    rest = [address for address in injector.deployment.processes if address not in named]
     if len(groups) < 2:
         groups.append(rest)
     else:
         groups[-1] = groups[-1] + rest
-    number = next(now.numbers)
-    now.cuts[number] = groups
-    await now.tell()
+    number = next(injector.numbers)
+    injector.partitions[number] = groups
+    await injector.sync_faults()
 
     async def heal() -> None:
-        if now.cuts.pop(number, None) is not None:
-            await now.tell()
+        if injector.partitions.pop(number, None) is not None:
+            await injector.sync_faults()
 
     return Fault(named, heal)
 
 
-async def delay(now: Disturbances, arguments: Document) -> Fault:
-    """Make everything between the processes late."""
-    number = next(now.numbers)
-    now.delays[number] = arguments["ms"]
-    await now.tell()
+async def delay(injector: FaultInjector, arguments: Document) -> Fault:
+    """Delay all traffic between the processes."""
+    number = next(injector.numbers)
+    injector.delays[number] = arguments["ms"]
+    await injector.sync_faults()
 
     async def heal() -> None:
-        if now.delays.pop(number, None) is not None:
-            await now.tell()
+        if injector.delays.pop(number, None) is not None:
+            await injector.sync_faults()
 
-    return Fault(list(now.deployment.processes), heal)
+    return Fault(list(injector.deployment.processes), heal)
 
 
-async def full_disk(now: Disturbances, arguments: Document) -> Fault:
-    """Fill a member's disk; undone, there is room, and the member is started again."""
-    address = now.chosen(arguments)
-    if now.deployment.processes[address].role == "router":
+async def full_disk(injector: FaultInjector, arguments: Document) -> Fault:
+    """Make a member's disk writes fail. Undo frees the disk and restarts the member."""
+    address = injector.member_address(arguments)
+    if injector.deployment.processes[address].role == "router":
         raise DeploymentError("a router has no data")
-    now.full.add(address)
-    await now.tell_one(address)
+    injector.full_disks.add(address)
+    await injector.sync_faults_to(address)
 
-    async def make_room() -> None:
-        now.full.discard(address)
-        await now.deployment.kill([address])  # it trusts its disk again only after a start
-        await now.begin([address])
+    async def free_disk() -> None:
+        injector.full_disks.discard(address)
+        await injector.deployment.kill([address])  # only a restart clears a disk failure
+        await injector.start_members([address])
 
-    return Fault([address], make_room)
+    return Fault([address], free_disk)
 
 
-async def slow_disk(now: Disturbances, arguments: Document) -> Fault:
-    """Have every sync of a member's disk take longer."""
-    address = now.chosen(arguments)
-    if now.deployment.processes[address].role == "router":
+async def slow_disk(injector: FaultInjector, arguments: Document) -> Fault:
+    """Delay every fsync of a member."""
+    address = injector.member_address(arguments)
+    if injector.deployment.processes[address].role == "router":
         raise DeploymentError("a router has no data")
-    now.slow[address] = arguments["ms"]
-    await now.tell_one(address)
+    injector.slow_disks[address] = arguments["ms"]
+    await injector.sync_faults_to(address)
 
-    async def hurry() -> None:
-        now.slow.pop(address, None)
-        if now.deployment.runs(address) and address not in now.paused:
-            await now.tell_one(address)
+    async def restore() -> None:
+        injector.slow_disks.pop(address, None)
+        if injector.deployment.is_running(address) and address not in injector.paused:
+            await injector.sync_faults_to(address)
 
-    return Fault([address], hurry)
+    return Fault([address], restore)
 
 
 # -- commands --------------------------------------------------------------------------------------
 
 
-async def fail_command(now: Disturbances, arguments: Document) -> Fault:
-    """Have commands fail where clients send them."""
+async def fail_command(injector: FaultInjector, arguments: Document) -> Fault:
+    """Enable the `failCommand` fail point, by default on the servers that clients use."""
     if arguments.get("member"):
-        addresses = [now.chosen(arguments)]
-    elif routers := now.deployment.layout.of_role("router"):
+        addresses = [injector.member_address(arguments)]
+    elif routers := injector.deployment.layout.of_role("router"):
         addresses = [router.address for router in routers]
     else:
-        addresses = [await now.deployment.front()]
+        addresses = [await injector.deployment.client_address()]
     times = arguments.get("times")
     mode: Any = "alwaysOn" if times is None else {"times": times}
     for address in addresses:
-        await now.deployment.command(
+        await injector.deployment.command(
             address, {"configureFailPoint": "failCommand", "mode": mode, "data": arguments["data"]}
         )
 
     async def off() -> None:
         for address in addresses:
-            if now.deployment.runs(address) and address not in now.paused:
-                await now.deployment.command(
+            if injector.deployment.is_running(address) and address not in injector.paused:
+                await injector.deployment.command(
                     address, {"configureFailPoint": "failCommand", "mode": "off"}
                 )
 
     return Fault(addresses, off)
 
 
-async def move_chunk(now: Disturbances, arguments: Document) -> Fault:
-    """Move the chunk of a document to another shard; undone, it moves back."""
-    if not now.deployment.layout.of_role("router"):
+async def move_chunk(injector: FaultInjector, arguments: Document) -> Fault:
+    """Move the chunk that contains a document to another shard. Undo moves it back."""
+    if not injector.deployment.layout.of_role("router"):
         raise DeploymentError("only a sharded cluster has chunks")
     ns, to = arguments["ns"], arguments["to"]
     find = decode(b64decode(arguments["find"]))
-    front = await now.deployment.front()
+    client_address = await injector.deployment.client_address()
     command: Document = {"moveChunk": ns, "find": find, "to": to, "_waitForDelete": True}
-    source = await _shard_of(now.deployment, ns, find)
-    await now.deployment.command(front, command, seconds=MOVE_SECONDS_MAX)
+    source = await _shard_of(injector.deployment, ns, find)
+    await injector.deployment.command(client_address, command, seconds=MOVE_SECONDS_MAX)
 
-    async def back() -> None:
-        await now.deployment.command(front, {**command, "to": source}, seconds=MOVE_SECONDS_MAX)
+    async def move_back() -> None:
+        await injector.deployment.command(
+            client_address, {**command, "to": source}, seconds=MOVE_SECONDS_MAX
+        )
 
-    return Fault(now.deployment.sets()[to], back)
+    return Fault(injector.deployment.sets()[to], move_back)
 
 
 async def _shard_of(deployment: Deployment, ns: str, find: Document) -> str:
-    """Return the shard that has a document's chunk."""
+    """Return the shard that owns the chunk of a document."""
     database, _, collection = ns.partition(".")
     explained = await deployment.command(
-        await deployment.front(),
+        await deployment.client_address(),
         {"explain": {"find": collection, "filter": find}, "verbosity": "queryPlanner"},
         database,
     )
     shards = explained["queryPlanner"]["winningPlan"]["shards"]
     if len(shards) != 1:
-        raise DeploymentError(f"{find} does not say which chunk of {ns} is meant")
+        raise DeploymentError(f"{find} does not identify a single chunk of {ns}")
     return str(shards[0]["shardName"])
 
 
-Function: TypeAlias = Callable[[Disturbances, Document], Awaitable[Fault]]
+FaultFunction: TypeAlias = Callable[[FaultInjector, Document], Awaitable[Fault]]
 
-FAULTS: Final[dict[str, Function]] = {
+FAULTS: Final[dict[str, FaultFunction]] = {
     "delay": delay,
     "fail_command": fail_command,
     "full_disk": full_disk,

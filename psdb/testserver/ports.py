@@ -1,4 +1,4 @@
-"""Ports for servers that are started again and again while other programs take ports too."""
+"""Port reservation, so that a restarted test server can listen on the same port again."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from typing import Final
 from psdb.launch.layout import HOST
 
 _CAN_HOLD: Final = sys.platform == "linux"
-"""There a port may be bound by two who both allow it, as long as only one listens."""
+"""Linux lets two sockets with SO_REUSEADDR bind one port as long as only one of them listens."""
 
 
 class Ports:
-    """Free ports that stay this process's until they are given back.
+    """Ports that stay reserved until they are released.
 
-    A port that a probe has found free is somebody else's a moment later, now and then. So it stays
-    bound here, and the system gives it to nobody who asks for any port; a server that names it
-    can listen on it.
+    Another process can take a port right after a probe has found it free. Keeping the port bound
+    here stops the kernel from assigning it to a socket that binds port 0, while a server that names
+    the port can still listen on it.
     """
 
     def __init__(self) -> None:
         self._held: dict[int, socket.socket] = {}
 
-    def take(self, wanted: int = 0) -> int:
-        """Return the port that is wanted, or any; OSError where it is somebody else's."""
+    def reserve(self, wanted: int = 0) -> int:
+        """Reserve the given port, or any free port for 0. Raises OSError if it is in use."""
         holder = socket.socket()
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             holder.bind((HOST, wanted))
         except OSError as error:
             holder.close()
-            raise OSError(f"port {wanted} cannot be had: {error.strerror}") from None
+            raise OSError(f"port {wanted} is not available: {error.strerror}") from None
         port: int = holder.getsockname()[1]
         if _CAN_HOLD:
             self._held[port] = holder
@@ -39,7 +39,6 @@ class Ports:
             holder.close()
         return port
 
-    def give_back(self, port: int) -> None:
-        """Let others have a port."""
+    def release(self, port: int) -> None:
         if port in self._held:
             self._held.pop(port).close()

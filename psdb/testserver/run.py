@@ -1,4 +1,4 @@
-"""Runs a test server: folder, fork server and event loop, and their end."""
+"""Setup and teardown of a test server: its temporary directory, fork server and event loop."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ if TYPE_CHECKING:
 
 
 def run(work: Callable[[Service], Awaitable[int]], main: Main) -> int:
-    """Hold up servers, each `main`, while `work` does; return its exit code when all are gone."""
-    folder = Path(tempfile.mkdtemp(prefix="psdb-"))
-    fork_server = ForkServer(["shardsvr"], main, scratch=folder)
-    # Beside the fork server, which loads much more at this moment.
+    """Run `work` with a service whose servers run `main`.
+
+    Returns the exit code of `work` after all servers have exited.
+    """
+    directory = Path(tempfile.mkdtemp(prefix="psdb-"))
+    fork_server = ForkServer(["shardsvr"], main, scratch=directory)
+    # Imported after the fork, so that it overlaps with the fork server's larger imports.
     from psdb.testserver.service import Service
 
     async def serve() -> int:
-        service = Service(folder, fork_server)
+        service = Service(directory, fork_server)
         await service.begin()
         try:
             return await work(service)

@@ -1,7 +1,8 @@
-"""Takes the orders of tests: one JSON line a connection, and one as the answer.
+"""The control service of the test server: one JSON request and one JSON reply per connection.
 
-The service ends when whoever started it does, however that goes: its input is a pipe from there,
-and it looks whose child it is, since a fork of that process may keep the pipe open.
+The service stops when its parent process exits for any reason. It watches stdin, which is a pipe
+from the parent, and it also polls its parent process id, because a fork of the parent can keep that
+pipe open.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Any, Final
 from psdb.launch.fork_server import ForkServer
 from psdb.launch.signals import stop_signals
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
-from psdb.testserver.faults import Disturbances
+from psdb.testserver.faults import FaultInjector
 from psdb.testserver.ports import Ports
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
@@ -30,23 +31,22 @@ class Service:
     """The deployments of one test run.
 
     Args:
-        folder: Where everything is kept; it goes with the fork server.
-        fork_server: Starts the processes.
-
+        directory: Holds all data and logs. The fork server removes it when it exits.
+        fork_server: Starts the server processes.
     """
 
-    def __init__(self, folder: Path, fork_server: ForkServer) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, fork_server: ForkServer) -> None:
+        self.directory = directory
         self.ended = asyncio.Event()
         self._fork_server = fork_server
         self._ports = Ports()
         self._numbers = itertools.count(1)
-        self._deployments: dict[int, Disturbances] = {}
+        self._deployments: dict[int, FaultInjector] = {}
         self._shared: dict[str, asyncio.Task[Document]] = {}
         self._background: list[asyncio.Task[None]] = []
 
     async def begin(self) -> None:
-        """Take up the fork server; end with it, with the parent, and on a signal."""
+        """Connect to the fork server, and set `ended` on a signal or if it or the parent exits."""
         loop = asyncio.get_running_loop()
         for number in stop_signals():
             loop.add_signal_handler(number, self.ended.set)
@@ -57,7 +57,7 @@ class Service:
         ]
 
     def close(self) -> None:
-        """End the fork server, which takes all servers along."""
+        """Stop the fork server, which kills all servers."""
         for task in self._background:
             task.cancel()
         self._fork_server.close()
@@ -68,12 +68,12 @@ class Service:
 
     async def _until_orphaned(self) -> None:
         parent = os.getppid()
-        while os.getppid() == parent:  # noqa: ASYNC110 -- the system tells nobody
+        while os.getppid() == parent:  # noqa: ASYNC110 -- there is no event to wait for
             await asyncio.sleep(_PARENT_SECONDS)
         self.ended.set()
 
-    def end_with_input(self) -> None:
-        """End when the input does."""
+    def end_on_stdin_close(self) -> None:
+        """Set `ended` when stdin is closed."""
         loop = asyncio.get_running_loop()
         descriptor = sys.stdin.fileno()
 
@@ -84,37 +84,38 @@ class Service:
 
         loop.add_reader(descriptor, readable)
 
-    # -- orders ----------------------------------------------------------------------------------
+    # -- requests --------------------------------------------------------------------------------
 
-    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Carry out the order of one connection."""
+    async def handle_connection(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         try:
-            order = json.loads(await reader.readline())
-            writer.write(json.dumps(await self.carry_out(order)).encode() + b"\n")
+            request = json.loads(await reader.readline())
+            writer.write(json.dumps(await self.execute(request)).encode() + b"\n")
             await writer.drain()
         except (OSError, ValueError):
-            pass  # who asked is gone
+            pass  # the client has disconnected
         finally:
             writer.close()
 
-    async def carry_out(self, order: Document) -> Document:
-        """Carry out an order; return what came of it, or why it failed."""
+    async def execute(self, request: Document) -> Document:
+        """Execute a request and return `{result}` or `{error}`."""
         try:
-            return {"result": await ORDERS[order.pop("do")](self, **order)}
+            return {"result": await HANDLERS[request.pop("do")](self, **request)}
         except (DeploymentError, ValueError, OSError) as error:
             return {"error": str(error)}
         except MongoError as error:
             return {"error": f"{error.message} ({error.code} {error.code_name})"}
 
-    def of(self, number: int) -> Disturbances:
-        """Return a deployment by its number."""
+    def _injector(self, number: int) -> FaultInjector:
+        """Return the fault injector of the deployment with this number."""
         found = self._deployments.get(number)
         if found is None:
-            raise DeploymentError("it has been stopped")
+            raise DeploymentError("the deployment has been stopped")
         return found
 
     async def start(self, spec: Document, share: str = "") -> Document:
-        """Start a deployment, or return the one that is shared by this name."""
+        """Start a deployment, or return the running one that is shared under the name `share`."""
         if not share:
             return await self._start(Spec(**spec))
         if share not in self._shared or _has_failed(self._shared[share]):
@@ -123,13 +124,13 @@ class Service:
 
     async def _start(self, spec: Spec) -> Document:
         number = next(self._numbers)
-        deployment = Deployment(spec, self.folder / str(number), self._fork_server, self._ports)
+        deployment = Deployment(spec, self.directory / str(number), self._fork_server, self._ports)
         try:
             await deployment.start()
         except BaseException:
             await deployment.stop()
             raise
-        self._deployments[number] = Disturbances(deployment)
+        self._deployments[number] = FaultInjector(deployment)
         return {
             "number": number,
             "uri": deployment.uri,
@@ -140,43 +141,40 @@ class Service:
         }
 
     async def stop(self, number: int) -> None:
-        """End a deployment and remove its data."""
+        """Stop a deployment and remove its data."""
         found = self._deployments.pop(number, None)
         if found is not None:
             await found.deployment.stop()
 
     async def reset(self, number: int) -> None:
         """End all faults and drop all databases."""
-        found = self.of(number)
+        found = self._injector(number)
         await found.end_all()
-        await found.deployment.empty()
+        await found.deployment.drop_databases()
 
     async def end_faults(self, number: int) -> None:
-        """End all faults."""
-        await self.of(number).end_all()
+        await self._injector(number).end_all()
 
     async def fault(self, number: int, name: str, **arguments: Any) -> Document:
-        """Order a fault."""
-        return await self.of(number).order(name, arguments)
+        return await self._injector(number).inject(name, arguments)
 
     async def end_fault(self, number: int, fault: int) -> None:
-        """End a fault."""
-        await self.of(number).end(fault)
+        await self._injector(number).end(fault)
 
     async def heal(self, number: int) -> None:
-        """End the faults of the network."""
-        await self.of(number).heal()
+        """End all partitions and delays."""
+        await self._injector(number).heal()
 
     async def primary(self, number: int, **arguments: Any) -> str:
-        """Wait for a primary."""
-        return await self.of(number).primary(arguments)
+        """Wait for a primary and return its address."""
+        return await self._injector(number).primary(arguments)
 
 
 def _has_failed(task: asyncio.Task[Document]) -> bool:
     return task.done() and (task.cancelled() or task.exception() is not None)
 
 
-ORDERS: Final[dict[str, Callable[..., Awaitable[Any]]]] = {
+HANDLERS: Final[dict[str, Callable[..., Awaitable[Any]]]] = {
     "end_fault": Service.end_fault,
     "end_faults": Service.end_faults,
     "fault": Service.fault,

@@ -371,7 +371,7 @@ def test_nothing_is_given_to_a_shard_that_was_taken_out_meanwhile(
     async def script(trial: Scripted) -> None:
         client = trial.router_client().inner
         module = "move_primary" if change == "movePrimary" else "shard_collection"
-        monkeypatch.setattr(f"psdb_configsvr.{module}.check_not_fenced", take_out)
+        monkeypatch.setattr(f"psdb_configsvr.ddl.{module}.check_not_fenced", take_out)
         command: Document = (
             {"movePrimary": DB, "to": "shard1"}
             if change == "movePrimary"

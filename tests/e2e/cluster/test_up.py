@@ -47,7 +47,8 @@ def test_servers_that_are_interpreters_of_their_own(tmp_path: Path) -> None:
     cluster.program = (
         "-c",
         (
-            "import sys; from psdb import cli, fork_server; fork_server.EXECS = True; "
+            "import sys; from psdb import cli; from psdb.launch import fork_server; "
+            "fork_server.EXECS = True; "
             "sys.exit(cli.main())"
         ),
     )

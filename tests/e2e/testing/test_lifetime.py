@@ -23,7 +23,7 @@ from psdb.testing import ReplicaSet
 running = ReplicaSet(2).start()
 if "fork" in sys.argv and not os.fork():
     time.sleep(600)
-print(running._found["folder"], flush=True)
+print(running._running["folder"], flush=True)
 time.sleep(600)
 """
 
@@ -59,6 +59,7 @@ def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None
     """Not even where a process that it has forked goes on, or a member is frozen."""
     assert holder.stdout is not None
     folder = Path(holder.stdout.readline().strip())
+    assert folder.is_absolute(), "the child process failed before it printed its directory"
     members = servers_of(folder)
     assert len(members) == 2
     os.kill(members[0], signal.SIGSTOP)
@@ -74,7 +75,7 @@ def test_a_second_one_is_another_and_stop_ends_it() -> None:
             client.shop.items.insert_one({})
             assert second.shop.items.count_documents({}) == 0
     assert not folder.exists()
-    with pytest.raises(DeploymentError, match="Standalone does not run"):
+    with pytest.raises(DeploymentError, match="Standalone is not running"):
         print(one.uri)
 
 
@@ -90,7 +91,7 @@ def test_a_standalone_server_is_one(standalone: Standalone) -> None:
 
 
 def test_what_cannot_start_is_told_with_its_log() -> None:
-    with pytest.raises(DeploymentError, match=re.compile("rs0-. at .*ended.*nonsense", re.DOTALL)):
+    with pytest.raises(DeploymentError, match=re.compile("rs0-. at .*exited.*nonsense", re.DOTALL)):
         ReplicaSet(parameters={"nonsense": 1}).start()
     with pytest.raises(DeploymentError, match="members must be 1 to 50, not 0"):
         ReplicaSet(0).start()
@@ -101,7 +102,7 @@ def test_a_server_process_that_ends_is_told_and_replaced(monkeypatch: pytest.Mon
     with Standalone() as lost:
         os.kill(control._server._process.pid, signal.SIGKILL)  # type: ignore[attr-defined]
         wait_until("its servers are gone", lambda: not servers_of(Path(lost._running["folder"])))
-        with pytest.raises(DeploymentError, match="has ended, and they with it"):
+        with pytest.raises(DeploymentError, match="test server has exited"):
             lost.reset()
         with Standalone() as other, MongoClient(other.uri) as client:
             assert client.admin.command("ping")["ok"] == 1

@@ -128,7 +128,7 @@ def test_a_command_fails_as_often_as_it_is_told(replica_set: ReplicaSet, client:
     replica_set.fail_command("insert", code=10107, times=1)
     items.insert_one({})
     assert items.count_documents({}) == 3
-    with pytest.raises(ValueError, match="say how it fails"):
+    with pytest.raises(ValueError, match="one of code, close_connection and block_ms"):
         replica_set.fail_command("insert")
 
 

@@ -90,9 +90,11 @@ def test_a_router_is_cut_off_from_a_shard(cluster: ShardedCluster, parted: Any) 
 
 
 def test_mistakes_are_answered_in_words(cluster: ShardedCluster) -> None:
-    with pytest.raises(DeploymentError, match="'shard9' is none of the shards: shard0, shard1"):
+    with pytest.raises(
+        DeploymentError, match="'shard9' is not a shard; the shards are shard0, shard1"
+    ):
         cluster.kill_primary("shard9")
-    with pytest.raises(DeploymentError, match="'nobody:1' is none of the members: 127"):
+    with pytest.raises(DeploymentError, match="'nobody:1' is not a member; the members are 127"):
         cluster.pause("nobody:1")
     with pytest.raises(DeploymentError, match="a router has no data"):
         cluster.full_disk(cluster.routers[0])
