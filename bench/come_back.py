@@ -28,7 +28,8 @@ from pymongo.errors import PyMongoError
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests")]
 
-from support.replication_kit import free_ports, until  # noqa: E402
+from support.replication_kit import free_ports  # noqa: E402
+from support.waiting import wait_until  # noqa: E402
 
 RESULTS = ROOT / "bench" / "come_back.json"
 WRITERS = 8
@@ -157,12 +158,12 @@ def _measured(way: str, members: list[Member], megabytes: int) -> dict[str, Any]
     primary, absent = members[0], members[2]
     with MongoClient[dict[str, Any]](primary.host, directConnection=True) as client:
         for member in members:
-            until(lambda member=member: index_of(member.host) is not None)  # type: ignore[misc]
+            wait_until(lambda member=member: index_of(member.host) is not None)  # type: ignore[misc]
         client.admin.command("replSetInitiate", {"_id": "rs0", "members": rows})
-        until(lambda: client.admin.command("hello")["isWritablePrimary"])
-        until(lambda: len(client.admin.command("hello")["hosts"]) == len(members))
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        wait_until(lambda: len(client.admin.command("hello")["hosts"]) == len(members))
         fill(uri, 5)
-        until(lambda: index_of(absent.host) == index_of(primary.host))
+        wait_until(lambda: index_of(absent.host) == index_of(primary.host))
         absent.stop()
         fill(uri, megabytes)
         client.admin.command("fsync")
@@ -174,7 +175,7 @@ def _measured(way: str, members: list[Member], megabytes: int) -> dict[str, Any]
         absent.start()
         target = index_of(primary.host)
         began = time.monotonic()
-        until(lambda: index_of(absent.host) >= target, 300.0)
+        wait_until(lambda: index_of(absent.host) >= target, seconds=300.0)
         came, written = time.monotonic(), writers.count - before
         back = primary.longest(began, came)
         writers.stop()

@@ -48,7 +48,7 @@ def memory(folder):
     return total / 1024
 
 one, first = start()
-megabytes = memory(one._found["folder"] + "/")
+megabytes = memory(one._running["folder"] + "/")
 one.stop()
 _, second = start()
 print(json.dumps([first, second, megabytes]))

@@ -1,8 +1,8 @@
 """Cases of pipelines on real clusters: a router, a config server and shards in this process.
 
-The clusters are `psdb up`'s own (`psdb.launch.cluster.LocalCluster`) over a disk in memory; commands
-take the way of the wire. Collections are sharded by `_id`, so that the documents of a case are
-spread. Without a sort the order of a sharded collection's documents is whatever its shards'
+The clusters are `psdb up`'s own (`psdb.launch.cluster.LocalCluster`) over a disk in memory;
+commands take the way of the wire. Collections are sharded by `_id`, so that the documents of a case
+are spread. Without a sort the order of a sharded collection's documents is whatever its shards'
 is, so the answer that a case must get is worked out by plain `psdb_query` over the documents
 in the order in which the cluster gives them; then it must be the same to the byte.
 """

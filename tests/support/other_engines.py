@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 from pymongo import MongoClient
 
-from integration.sharding.writers import wait_until
 from support.replication_kit import free_ports
+from support.waiting import wait_until
 
 
 @contextmanager
@@ -38,7 +38,7 @@ def other_engine(program, folder):
                 if program == "mongod":
                     members = [{"_id": 0, "host": address}]
                     client.admin.command("replSetInitiate", {"_id": "other", "members": members})
-                wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+                wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], strict=True)
             yield f"other/{address}" if program == "mongod" else address
         finally:
             process.kill()

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import socket
-import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from support.servers import Server
+from support.waiting import wait_until
 
-T = TypeVar("T")
 Client = MongoClient[dict[str, Any]]
-WAIT_SECONDS_MAX = 30.0
 
 
 def free_ports(count: int) -> list[int]:
@@ -30,22 +27,6 @@ def free_ports(count: int) -> list[int]:
     finally:
         for one in sockets:
             one.close()
-
-
-def until(condition: Callable[[], T], seconds: float = WAIT_SECONDS_MAX) -> T:
-    """Return the condition's first true value; errors of the client count as false."""
-    deadline = time.monotonic() + seconds
-    error: Exception | None = None
-    while time.monotonic() < deadline:
-        try:
-            value = condition()
-        except PyMongoError as raised:
-            error = raised
-        else:
-            if value:
-                return value
-        time.sleep(0.02)
-    raise AssertionError(f"not within {seconds} s: {error!r}")
 
 
 class Replicas:
@@ -117,7 +98,7 @@ class Replicas:
 
     def primary(self) -> int:
         """Wait for a primary; return its number."""
-        return until(self._find_primary) - 1
+        return wait_until(self._find_primary) - 1
 
     def _find_primary(self) -> int:
         for number, member in enumerate(self.members):

@@ -7,7 +7,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +20,7 @@ from psdb.launch.supervisor import command_line
 from psdb_base.bson_codec import encode
 from psdb_wire.frames import build_op_msg
 from support.servers import Server
+from support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -158,9 +158,13 @@ def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
         stdout=subprocess.DEVNULL,
     )
     try:
-        wait_for(lambda: log.exists() and "Waiting for connections" in log.read_text())
+        wait_until(
+            lambda: log.exists() and "Waiting for connections" in log.read_text(),
+            seconds=20,
+            strict=True,
+        )
         os.kill(process.pid, signal.SIGUSR1)
-        wait_for(lambda: len(list(tmp_path.glob("server.log*"))) == 2)
+        wait_until(lambda: len(list(tmp_path.glob("server.log*"))) == 2, seconds=20, strict=True)
         assert process.poll() is None
     finally:
         process.send_signal(signal.SIGTERM)
@@ -212,13 +216,6 @@ def test_a_log_that_nobody_reads_holds_nobody_up(tmp_path: Path) -> None:
         finally:
             process.kill()
     assert process.stdout.read().count("client metadata") < 200, "the pipe was never full"
-
-
-def wait_for(condition: object) -> None:
-    deadline = time.monotonic() + 20
-    while not condition():  # type: ignore[operator]
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def test_counting_decodes_nothing(server: Server) -> None:

@@ -18,9 +18,9 @@ from bson import encode
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from integration.sharding.writers import wait_until
 from support.replication_kit import free_ports
 from support.servers import ROOT, Server
+from support.waiting import wait_until
 
 PATH = f"{os.environ['PATH']}{os.pathsep}{ROOT / '.tools/bin'}"
 KINDS = {
@@ -195,7 +195,7 @@ def test_perconas_exporter(uri):
     flags += ["--no-mongodb.direct-connect", "--compatible-mode", "--discovering-mode"]
     with subprocess.Popen(["mongodb_exporter", *flags], stderr=subprocess.PIPE) as exporter:
         try:
-            wait_until(lambda: listens(port))
+            wait_until(lambda: listens(port), strict=True)
             for _ in range(2):  # its first scrape switches the collectors on
                 with urlopen(f"http://127.0.0.1:{port}/metrics") as page:
                     text = page.read().decode()

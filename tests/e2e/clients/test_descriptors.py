@@ -9,8 +9,8 @@ from typing import Any
 
 from pymongo import MongoClient
 
-from support.replication_kit import until
 from support.servers import Server
+from support.waiting import wait_until
 
 LIMIT = 256
 
@@ -22,13 +22,15 @@ def test_a_storm_of_clients_leaves_the_files_alone(tmp_path: Path) -> None:
         client.d.c.insert_one({"_id": 0})
         for _ in range(2 * LIMIT):
             stack.enter_context(socket.create_connection(("127.0.0.1", server.port)))
-        connections = until(lambda: full(client))  # the last ones may wait to be accepted
+        connections = wait_until(lambda: full(client))  # the last ones may wait to be accepted
         assert connections["current"] == int(LIMIT * 0.8)
         for number in range(1, 4):
             client.d[f"c{number}"].insert_one({"_id": 0})
             client.admin.command("fsync")  # a checkpoint: every collection gets a file
         stack.close()
-        until(lambda: client.admin.command("serverStatus")["connections"]["available"] > LIMIT / 2)
+        wait_until(
+            lambda: client.admin.command("serverStatus")["connections"]["available"] > LIMIT / 2
+        )
         client.d.c.insert_one({"_id": 1})
     with server, MongoClient(server.uri) as client:
         assert client.d.c.count_documents({}) == 2

@@ -15,11 +15,8 @@ from support.sources import PACKAGES
 pytestmark = pytest.mark.slow
 
 APPLICATIONS = {
-    "packages": ("router/psdb_router/__init__.py", "configsvr/psdb_configsvr/__init__.py"),
-    "folders without __init__.py": (
-        "router/psdb_router/views.py",
-        "shardsvr/psdb_shardsvr/views.py",
-    ),
+    "packages": ("router/__init__.py", "configsvr/__init__.py"),
+    "folders without __init__.py": ("router/views.py", "shardsvr/views.py"),
     "modules": ("router.py", "configsvr.py"),
 }
 """Each one's files, with the names that PSDB's folders have in a checkout."""

@@ -13,9 +13,10 @@ from urllib.request import urlopen
 import pytest
 from pymongo import MongoClient
 
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
 from psdb.launch.supervisor import free_port
 from support.servers import Server
+from support.waiting import wait_until
 
 
 def figures(port: int) -> dict[str, float]:
@@ -57,7 +58,7 @@ def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
     flags = ("--replset", "rs0", "--replicas", "2", "--metricsPort", str(port))
     with Cluster(tmp_path / "data", *flags):
         for at, state in ((port, 1), (port + 1, 2)):
-            found = wait_until("the member knows both", partial(healthy, at))
+            found = wait_until(partial(healthy, at), "the member knows both")
             assert f'mongodb_up{{cl_role="mongod",rs_nm="rs0",rs_state="{state}"}}' in found
 
 

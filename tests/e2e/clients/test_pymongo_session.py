@@ -280,7 +280,7 @@ def test_a_retried_write_has_its_effect_once(db: Database) -> None:
 
 
 def test_compression(server: Server) -> None:
-    # Snappy and zstd need packages that pymongo does not bring; tests/unit/wire speaks them by hand.
+    # Snappy and zstd need packages that PyMongo does not install; tests/unit/wire covers them.
     with MongoClient(server.uri, compressors="zlib") as client:
         document = {"_id": 1, "text": "x" * 100_000}
         client.packed.c.replace_one({"_id": 1}, document, upsert=True)

@@ -1,4 +1,4 @@
-"""A day in the life of a sharded cluster, scaled down: `python tests/e2e/cluster/days_life.py SECONDS`.
+"""A scaled-down day in the life of a sharded cluster. Run it as `days_life.py SECONDS`.
 
 Clients come and go, some without a word, while shards and members are cut off, frozen and killed,
 and packets and disks are late; the logs of some go to a full pipe. Afterwards each acknowledged
@@ -25,6 +25,7 @@ from pymongo.errors import DuplicateKeyError, PyMongoError
 
 from psdb.testing import ShardedCluster
 from psdb.testing.faults import Fault
+from support.waiting import wait_until
 
 PROCESSES = 4
 """Of clients: each has its own limit of open files."""
@@ -139,14 +140,6 @@ def fill_log_pipe(cluster: ShardedCluster, address: str) -> None:
     cluster.restart(address)
 
 
-def wait(what: str, holds: Callable[[], object]) -> None:
-    """Wait until something holds."""
-    end = time.monotonic() + WAIT_SECONDS_MAX
-    while not holds():
-        assert time.monotonic() < end, f"not within {WAIT_SECONDS_MAX} s: {what}"
-        time.sleep(0.5)
-
-
 def live(seconds: float, seed: int) -> None:
     """Live a day."""
     with ShardedCluster(shards=2, replicas=3) as cluster:
@@ -178,9 +171,12 @@ def live(seconds: float, seed: int) -> None:
         client.close()
         for server in servers:
             limit = before[server][0] + DESCRIPTORS_MORE_MAX
-            wait(
-                f"{server} closes its connections",
+            wait_until(
                 lambda server=server, limit=limit: figures(server)[0] <= limit,
+                f"{server} closes its connections",
+                seconds=WAIT_SECONDS_MAX,
+                interval=0.5,
+                strict=True,
             )
             print(f"{server}: (descriptors, bytes) {before[server]} -> {figures(server)}")
             assert figures(server)[1] < before[server][1] + MEMORY_BYTES_MAX

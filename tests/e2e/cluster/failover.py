@@ -18,7 +18,8 @@ from typing import Any
 
 from pymongo.errors import AutoReconnect, PyMongoError
 
-from e2e.cluster.up import Client, Cluster, wait_until
+from e2e.cluster.up import Client, Cluster
+from support.waiting import wait_until
 
 WRITERS = 8
 SOCKET_MS = 2000
@@ -171,7 +172,7 @@ def restart_all(cluster: Cluster, members: list[str]) -> None:
 
 
 def _primary(cluster: Cluster, members: list[str]) -> str:
-    found: str = wait_until("a primary", lambda: cluster.primary(members))
+    found: str = wait_until(lambda: cluster.primary(members), "a primary")
     return found
 
 
@@ -191,17 +192,17 @@ def play(cluster: Cluster, members: list[str], kinds: list[str]) -> list[Round]:
     rounds = []
     try:
         for kind in kinds:
-            wait_until("all members serve", lambda: cluster.all_serve(members), 60)
+            wait_until(lambda: cluster.all_serve(members), "all members serve")
             _settle(work)
             if FAULTS[kind] is stop_primary:
-                wait_until("the clients know all members", lambda: work.knows(members), 60)
-            wait_until("no news of the topology", lambda: _is_quiet(cluster, members))
+                wait_until(lambda: work.knows(members), "the clients know all members")
+            wait_until(lambda: _is_quiet(cluster, members), "no news of the topology")
             before = len(work.errors)
             start = time.monotonic()
             FAULTS[kind](cluster, members)
             if kind == "SIGSTOP of the primary":
                 time.sleep(STOP_SECONDS + 1)
-            wait_until("all members serve again", lambda: cluster.all_serve(members), 60)
+            wait_until(lambda: cluster.all_serve(members), "all members serve again")
             _settle(work)
             rounds.append(
                 Round(kind, work.longest_gap(start, time.monotonic()), work.errors[before:])
@@ -209,7 +210,7 @@ def play(cluster: Cluster, members: list[str], kinds: list[str]) -> list[Round]:
     finally:
         work.end()
     work.check()
-    wait_until("equal data", lambda: cluster.same_data(members, DATABASE))
+    wait_until(lambda: cluster.same_data(members, DATABASE), "equal data")
     for one in rounds:
         if one.kind != EXCUSED:
             assert not one.client_errors, f"{one.kind}: {one.client_errors[:3]}"
@@ -219,7 +220,7 @@ def play(cluster: Cluster, members: list[str], kinds: list[str]) -> list[Round]:
 def _settle(work: Workload) -> None:
     """Wait for some successful probes in a row."""
     count = len(work.probes)
-    wait_until("probes succeed", lambda: len(work.probes) >= count + 10, 60)
+    wait_until(lambda: len(work.probes) >= count + 10, "probes succeed")
 
 
 def _is_quiet(cluster: Cluster, members: list[str]) -> bool:

@@ -18,7 +18,8 @@ from typing import Any
 
 from pymongo.errors import PyMongoError
 
-from e2e.cluster.up import Client, Cluster, wait_until
+from e2e.cluster.up import Client, Cluster
+from support.waiting import wait_until
 
 WRITERS = 8
 NS = "balanced.items"
@@ -162,9 +163,9 @@ def kill(cluster: Cluster, client: Client, role: str, pause: float) -> None:
 
     """
     begun = client.config.changelog.count_documents({"what": "moveChunk.start"})
-    details = wait_until("a migration", lambda: migration_after(client, begun), 90)
+    details = wait_until(lambda: migration_after(client, begun), "a migration", seconds=90)
     members = cluster.addresses("config" if role == "config" else details[role])
-    address = wait_until("a primary", lambda: cluster.primary(members))
+    address = wait_until(lambda: cluster.primary(members), "a primary")
     time.sleep(pause)
     cluster.signal(address, signal.SIGKILL)
 
@@ -191,10 +192,10 @@ def check_rest(cluster: Cluster, client: Client, shards: list[str]) -> None:
             held += cluster.direct(primary).balanced.items.count_documents({})
         return held == total
 
-    wait_until("orphans are gone", tidy, 60)
+    wait_until(tidy, "orphans are gone")
     for shard in shards:
         addresses = cluster.addresses(shard)
-        wait_until("equal data", lambda a=addresses: cluster.same_data(a, "balanced"))
+        wait_until(lambda a=addresses: cluster.same_data(a, "balanced"), "equal data")
     reply = client.admin.command("checkMetadataConsistency")
     assert reply["cursor"]["firstBatch"] == []
 
@@ -215,7 +216,7 @@ def play(cluster: Cluster, documents: int, rounds: list[tuple[str, float]]) -> W
         client.admin.command("balancerStart")
         for role, pause in rounds:
             kill(cluster, client, role, pause)
-        wait_until("balanced", lambda: is_balanced(client, len(shards)), 120)
+        wait_until(lambda: is_balanced(client, len(shards)), "balanced", seconds=120)
     finally:
         writers.end()
     writers.check()
@@ -327,7 +328,7 @@ def change_over_failover(
         "moveChunk": {"moveChunk": ns, "find": {"k": 1}, "to": target},
     }[change]
     members = cluster.addresses({"from": source, "to": target, "config": "config"}[victim])
-    address = wait_until("a primary", lambda: cluster.primary(members))
+    address = wait_until(lambda: cluster.primary(members), "a primary")
     adders = Adders([router[name].items for router in routers], documents)
 
     def fail() -> None:
@@ -345,15 +346,15 @@ def change_over_failover(
         with contextlib.suppress(PyMongoError):
             client.admin.command(command)
         failing.join()
-        wait_until("it can be done", lambda: client.admin.command(command)["ok"], 60)
-        wait_until("all serve", lambda: cluster.all_serve(members), 60)
+        wait_until(lambda: client.admin.command(command)["ok"], "it can be done")
+        wait_until(lambda: cluster.all_serve(members), "all serve")
     finally:
         adders.end()
     for router in routers:
         adders.check(router[name].items)
         assert router[name].other.count_documents({}) == 100
     if change == "movePrimary":
-        primary = wait_until("a primary", lambda: cluster.primary(cluster.addresses(source)))
+        primary = wait_until(lambda: cluster.primary(cluster.addresses(source)), "a primary")
         left = cluster.direct(primary)[name].list_collection_names()
         assert left == [], f"{source} still has {left}"
     client.drop_database(name)

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import re
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -14,26 +13,12 @@ from pymongo.errors import PyMongoError
 from e2e.cluster.namespaces import ROOT, Network, Service, read_compose, why_not
 from psdb.cli import options
 from support.sources import PACKAGES
+from support.waiting import wait_until
 
 COMPOSE = ROOT / "compose.yaml"
 THIRD = ROOT / "compose.third-shard.yaml"
 WAIT_SECONDS = 60
 NOT_HERE = why_not()
-
-
-def until(what: str, ask: Callable[[], Any], seconds: float = WAIT_SECONDS) -> Any:
-    """Ask until the answer is true; errors of the driver count as no."""
-    deadline = time.monotonic() + seconds
-    last: object = None
-    while time.monotonic() < deadline:
-        try:
-            last = ask()
-            if last:
-                return last
-        except PyMongoError as error:
-            last = error
-        time.sleep(0.1)
-    raise AssertionError(f"{what}: not within {seconds} s, last {last!r}")
 
 
 def test_every_service_has_a_command_that_the_program_takes() -> None:
@@ -112,7 +97,7 @@ def primary_of(network: Network, *names: str) -> Service:
                     continue
         return None
 
-    found: Service = until(f"a primary of {names}", look)
+    found: Service = wait_until(look, f"a primary of {names}", seconds=WAIT_SECONDS, interval=0.1)
     return found
 
 
@@ -145,11 +130,15 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
     cut.cut_off()
     try:
         for n in range(330, 360):
-            until(
-                f"insert {n}",
-                lambda n=n: (
-                    orders.update_one({"_id": n}, {"$set": {"v": n}}, upsert=True).acknowledged
+            wait_until(
+                (
+                    lambda n=n: (
+                        orders.update_one({"_id": n}, {"$set": {"v": n}}, upsert=True).acknowledged
+                    )
                 ),
+                f"insert {n}",
+                seconds=WAIT_SECONDS,
+                interval=0.1,
             )
     finally:
         cut.plug_in()

@@ -13,8 +13,8 @@ import pytest
 from pymongo import MongoClient, ReadPreference, WriteConcern
 from pymongo.errors import NotPrimaryError, OperationFailure
 
-from e2e.cluster.up import wait_until
 from support.servers import Server
+from support.waiting import wait_until
 
 Client = MongoClient[dict[str, Any]]
 LOADED = 3000
@@ -50,11 +50,13 @@ class Members:
         with self.direct(self.servers[0]) as client:
             client.admin.command("replSetInitiate", config)
         wait_until(
-            "all have their roles",
-            lambda: (
-                sorted(map(self.state, self.servers))
-                == ["PRIMARY", *["SECONDARY"] * (len(self.servers) - 1)]
+            (
+                lambda: (
+                    sorted(map(self.state, self.servers))
+                    == ["PRIMARY", *["SECONDARY"] * (len(self.servers) - 1)]
+                )
             ),
+            "all have their roles",
         )
 
     def direct(self, server: Server) -> Client:
@@ -68,10 +70,12 @@ class Members:
 
     def secondary(self) -> Server:
         found: Server = wait_until(
-            "a secondary",
-            lambda: next(
-                (server for server in self.servers if self.state(server) == "SECONDARY"), None
+            (
+                lambda: next(
+                    (server for server in self.servers if self.state(server) == "SECONDARY"), None
+                )
             ),
+            "a secondary",
         )
         return found
 
@@ -117,7 +121,7 @@ def load(members: Members) -> Iterator[Client]:
             ending.set()
             writer.join()
         assert failures == []
-        assert wait_until("equal data", members.same_data)
+        assert wait_until(members.same_data, "equal data")
 
 
 def test_writes_reach_all_members(members: Members) -> None:
@@ -150,8 +154,8 @@ def test_a_member_that_was_down_comes_back_by_log(members: Members, load: Client
     load.load.c.insert_many([{"_id": number, "x": "y" * 100} for number in range(LOADED)])
     offset = len(server.log_text())
     server.start()
-    wait_until("it is a secondary", lambda: members.state(server) == "SECONDARY")
-    wait_until("it has the documents", lambda: _count(members, server) == LOADED)
+    wait_until(lambda: members.state(server) == "SECONDARY", "it is a secondary")
+    wait_until(lambda: _count(members, server) == LOADED, "it has the documents")
     assert "napshot" not in server.log_text()[offset:]
 
 
@@ -161,10 +165,10 @@ def test_a_member_whose_data_are_gone_comes_back(members: Members, load: Client)
     shutil.rmtree(server.dbpath)
     load.load.c.delete_many({"_id": {"$lt": 10}})
     server.start()
-    wait_until("it is a secondary", lambda: members.state(server) == "SECONDARY")
-    wait_until("it has the documents", lambda: _count(members, server) == LOADED - 10)
+    wait_until(lambda: members.state(server) == "SECONDARY", "it is a secondary")
+    wait_until(lambda: _count(members, server) == LOADED - 10, "it has the documents")
     # It votes again: the set elects with it and one other.
-    assert wait_until("it is a voter", lambda: _votes(members) == 3)
+    assert wait_until(lambda: _votes(members) == 3, "it is a voter")
 
 
 def _count(members: Members, server: Server) -> int:
@@ -192,4 +196,4 @@ def test_all_at_once_down_and_up(members: Members) -> None:
     with MongoClient(members.uri) as client:
         assert client.load.c.count_documents({}) == before
         client.load.c.insert_one({"_id": "after"})
-    assert wait_until("equal data", members.same_data)
+    assert wait_until(members.same_data, "equal data")

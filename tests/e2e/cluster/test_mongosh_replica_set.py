@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
 from support.servers import Server
+from support.waiting import wait_until
 
 MONGOSH = Path(__file__).resolve().parents[3] / "node_modules/.bin/mongosh"
 
@@ -80,10 +81,10 @@ def test_rs_helpers_that_print(replica_set: Cluster) -> None:
 @pytest.mark.long
 def test_step_down_and_freeze(replica_set: Cluster) -> None:
     members = replica_set.addresses("rs0")
-    wait_until("all serve", lambda: replica_set.all_serve(members))
+    wait_until(lambda: replica_set.all_serve(members), "all serve")
     before = replica_set.primary(members)
     mongosh(f"mongodb://{before}/?directConnection=true", "rs.stepDown(5, 2)")
-    after = wait_until("a primary", lambda: replica_set.primary(members))
+    after = wait_until(lambda: replica_set.primary(members), "a primary")
     assert after != before
     other = next(one for one in members if one not in (before, after))
     assert last_json(
@@ -92,7 +93,7 @@ def test_step_down_and_freeze(replica_set: Cluster) -> None:
             "print(JSON.stringify([rs.freeze(1).ok, rs.freeze(0).ok, rs.secondaryOk ? 1 : 0]))",
         )
     )[:2] == [1, 1]
-    wait_until("all serve", lambda: replica_set.all_serve(members))
+    wait_until(lambda: replica_set.all_serve(members), "all serve")
 
 
 @pytest.mark.long
@@ -113,11 +114,13 @@ def test_add_and_remove(replica_set: Cluster, tmp_path: Path) -> None:
         )
         assert added[:2] == [1, 4]
         wait_until(
-            "it is a secondary",
-            lambda: any(
-                member["name"] == host and member["stateStr"] == "SECONDARY"
-                for member in replica_set.client().admin.command("replSetGetStatus")["members"]
+            (
+                lambda: any(
+                    member["name"] == host and member["stateStr"] == "SECONDARY"
+                    for member in replica_set.client().admin.command("replSetGetStatus")["members"]
+                )
             ),
+            "it is a secondary",
         )
         with replica_set.direct(host) as direct:
             assert direct.admin.command("hello")["secondary"]

@@ -8,7 +8,8 @@ import pytest
 from pymongo import WriteConcern
 from pymongo.errors import NotPrimaryError, OperationFailure, WTimeoutError
 
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
+from support.waiting import wait_until
 
 
 def digests(cluster: Cluster, database: str) -> list[dict[str, Any]]:
@@ -39,7 +40,7 @@ def test_members_have_equal_digests(replica_set: Cluster) -> None:
         db.series.update_many({"m": 1}, {"$set": {"m": 9}})
         db.command("create", "clustered", clusteredIndex={"key": {"_id": 1}, "unique": True})
         db.clustered.insert_many({"_id": -n} for n in range(30))
-        wait_until("equal digests", lambda: _are_equal(digests(replica_set, "digests")))
+        wait_until(lambda: _are_equal(digests(replica_set, "digests")), "equal digests")
         first, second, third = digests(replica_set, "digests")
         assert first == second == third
         assert set(first["collections"]) == {"a", "clustered", "ring", "series"}

@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 
 from e2e.cluster.sharded_faults import change_over_failover, play
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
+from support.waiting import wait_until
 
 FIRST = int(os.environ.get("PSDB_BALANCE_FIRST", "0"))
 ROUNDS = int(os.environ.get("PSDB_BALANCE_ROUNDS", "0"))
@@ -31,7 +32,7 @@ def look_at_it(cluster: Cluster) -> None:
     routers = cluster.uri.removeprefix("mongodb://").rstrip("/").split(",")
     sets = {name: cluster.addresses(name) for name in ("shard0", "shard1", "config")}
     for hosts in sets.values():
-        wait_until("all serve", lambda hosts=hosts: cluster.all_serve(hosts))
+        wait_until(lambda hosts=hosts: cluster.all_serve(hosts), "all serve")
     for number, router in enumerate(routers):
         direct = cluster.direct(router)
         if not number:
@@ -39,7 +40,7 @@ def look_at_it(cluster: Cluster) -> None:
         direct.seen.items.insert_one({"_id": number})
         assert direct.seen.items.count_documents({}) == number + 1
     # A primary tells of the others by their last heartbeats: some may have been starting then.
-    found = wait_until("all members are at work", lambda: status_of_all_at_work(routers[1]))
+    found = wait_until(lambda: status_of_all_at_work(routers[1]), "all members are at work")
     assert found["chunks"] == {"seen.items": {"shard0": 1, "shard1": 1}}
     assert [row["address"].rpartition(":")[2] for row in found["routers"]] == sorted(
         router.rpartition(":")[2] for router in routers

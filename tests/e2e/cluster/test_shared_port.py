@@ -16,8 +16,8 @@ from pymongo.uri_parser import parse_uri
 
 from e2e.cluster.up import Cluster
 from integration.commands.test_express import express_count, history
-from integration.sharding.writers import wait_until
 from support.servers import RawClient
+from support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="it spreads")]
 HELLO = {"hello": 1, "loadBalanced": True, "$db": "admin"}
@@ -88,7 +88,7 @@ def test_what_a_lost_connection_had_open_ends(cluster):
         )
         assert left_open() == {"idleCursor", "idleSession"}
         raw.close()
-        wait_until(lambda: not left_open(), 20)
+        wait_until(lambda: not left_open(), seconds=20, strict=True)
         assert client.lost.c.count_documents({}) == 5
 
 
@@ -162,7 +162,7 @@ def test_a_client_outlives_its_router(cluster):
         for n in range(10):
             if n == 5:
                 os.kill(client.admin.command("serverStatus")["pid"], signal.SIGKILL)
-                wait_until(lambda: "SIGKILL" in cluster.errors())
+                wait_until(lambda: "SIGKILL" in cluster.errors(), strict=True)
             client.outlives.c.update_one({"_id": 1}, {"$inc": {"n": 1}}, upsert=True)
         assert client.outlives.c.find_one() == {"_id": 1, "n": 10}
-    wait_until(lambda: len(services(cluster)) == 2)
+    wait_until(lambda: len(services(cluster)) == 2, strict=True)

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 
-from e2e.cluster.up import Cluster, runs, wait_until
+from e2e.cluster.up import Cluster, runs
 from integration.sharding.test_zip_codes import first_session
+from support.waiting import wait_until
 
 
 def status(cluster: Cluster) -> dict[str, Any]:
@@ -65,7 +66,7 @@ def test_status_of_a_replica_set(replica_set: Cluster) -> None:
         roles = sorted(member["role"] for member in found["members"])
         return roles == ["PRIMARY", "SECONDARY", "SECONDARY"]
 
-    wait_until("all members are in", all_are_in)
+    wait_until(all_are_in, "all members are in")
     (found,) = status(replica_set)["sets"]
     assert found["term"] >= 1
     assert [member["address"] for member in found["members"]] == replica_set.addresses("rs0")
@@ -92,15 +93,15 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
 
         # A child that dies is started again, with its data.
         addresses = cluster.addresses("shard0")
-        wait_until("shard0 serves", lambda: cluster.all_serve(addresses))
+        wait_until(lambda: cluster.all_serve(addresses), "shard0 serves")
         for address in addresses:
             old = cluster.pids()[address]
             cluster.signal(address, signal.SIGKILL)
             wait_until(
-                "it runs again",
                 lambda address=address, old=old: cluster.pids().get(address, old) != old,
+                "it runs again",
             )
-            wait_until("shard0 serves", lambda: cluster.all_serve(addresses))
+            wait_until(lambda: cluster.all_serve(addresses), "shard0 serves")
         assert "signal SIGKILL" in cluster.errors()
         assert client.one.c.count_documents({}) == 10
         router = f"127.0.0.1:{cluster.processes()[0]['port']}"
@@ -118,7 +119,7 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
         children = list(cluster.pids().values())
         client.close()  # later it would look for a server to end its sessions on
         cluster.process.kill()
-        wait_until("the children stop", lambda: not any(map(runs, children)))
+        wait_until(lambda: not any(map(runs, children)), "the children stop")
 
 
 def test_a_member_that_cannot_start_ends_it(tmp_path: Path) -> None:
@@ -164,9 +165,9 @@ def test_the_first_client_finds_all_shards(tmp_path: Path) -> None:
     ]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
-            wait_until("the ports are chosen", (cluster.dbpath / "cluster.json").exists)
+            wait_until((cluster.dbpath / "cluster.json").exists, "the ports are chosen")
             port = cluster.processes()[0]["port"]
-            wait_until("the router listens", lambda: is_open(port))
+            wait_until(lambda: is_open(port), "the router listens")
             with MongoClient[dict[str, Any]]("127.0.0.1", port) as client:
                 assert len(client.admin.command("listShards")["shards"]) == 2
                 client.test.c.insert_one({})

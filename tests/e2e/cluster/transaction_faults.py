@@ -13,7 +13,8 @@ from typing import Any
 
 from pymongo.errors import PyMongoError
 
-from e2e.cluster.up import Client, Cluster, wait_until
+from e2e.cluster.up import Client, Cluster
+from support.waiting import wait_until
 
 ACCOUNTS = 32
 WRITERS = 8
@@ -106,21 +107,21 @@ def play(cluster: Cluster, rounds: int, seed: int = 0) -> Transfers:
     try:
         for number in range(rounds):
             before = transfers.done
-            wait_until("transfers go on", lambda before=before: transfers.done > before + 20, 60)
+            wait_until(lambda before=before: transfers.done > before + 20, "transfers go on")
             parties = victims(cluster)
             name = list(parties)[number % len(parties)]
             addresses = parties[name]
             primary = None if name == "mongos" else cluster.primary(addresses)
             cluster.signal(primary or chance.choice(addresses), signal.SIGKILL)
             for others in list(parties.values())[:3]:
-                wait_until("all serve", lambda others=others: cluster.all_serve(others), 60)
+                wait_until(lambda others=others: cluster.all_serve(others), "all serve")
     finally:
         transfers.end()
-    total, moves = wait_until("all accounts", lambda: found(client))
+    total, moves = wait_until(lambda: found(client), "all accounts")
     assert not transfers.errors, transfers.errors[:5]
     assert (total, moves) == (0, 2 * transfers.done)
     for name in PARTIES[:2]:
         wait_until(
-            "equal data", lambda name=name: cluster.same_data(cluster.addresses(name), "bank")
+            lambda name=name: cluster.same_data(cluster.addresses(name), "bank"), "equal data"
         )
     return transfers

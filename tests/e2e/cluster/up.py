@@ -11,7 +11,6 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -24,23 +23,6 @@ from support.server_bugs import LOGS
 ROOT = Path(__file__).resolve().parents[3]
 READY_SECONDS_MAX = 60
 Client = MongoClient[dict[str, Any]]
-
-
-def wait_until(what: str, holds: Callable[[], Any], seconds: float = 30.0) -> Any:
-    """Return the first true value of `holds`; AssertionError after the time."""
-    deadline = time.monotonic() + seconds
-    reason: object = None
-    while time.monotonic() < deadline:
-        try:
-            found = holds()
-        except (PyMongoError, OSError) as error:
-            reason = error
-        else:
-            if found:
-                return found
-            reason = found
-        time.sleep(0.02)
-    raise AssertionError(f"{what}: not within {seconds} s ({reason})")
 
 
 class Cluster:

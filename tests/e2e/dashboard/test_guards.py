@@ -12,9 +12,9 @@ from urllib.request import urlopen
 import pytest
 from pymongo import MongoClient
 
-from e2e.cluster.up import wait_until
 from e2e.dashboard.dashboards import Dashboard
 from support.servers import Server
+from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +105,7 @@ def test_a_cluster_with_users_asks_who_it_is(tmp_path: Path) -> None:
 def test_it_comes_and_goes_with_psdb_up(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--dashboard") as server:
         found = wait_until(
-            "the dashboard is there", lambda: re.search(r"Dashboard: (\S+)", server.log_text())
+            lambda: re.search(r"Dashboard: (\S+)", server.log_text()), "the dashboard is there"
         )
         with urlopen(found[1], timeout=10) as page:
             assert b"<title>PSDB</title>" in page.read()

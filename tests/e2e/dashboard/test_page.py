@@ -10,10 +10,11 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
 from support.browser import Browser
 from support.servers import Server
+from support.waiting import wait_until
 
 SHOWN_MS = 2000
 EVIL = "<img src=x onerror=document.title='evil'>"
@@ -107,7 +108,7 @@ def test_a_running_operation_is_stopped(
         browser.waits_for(f"{button}:disabled")
         browser.does("await page.goto(value)", writing.url)
         browser.does("await page.locator(value).click()", f"{button}:enabled")
-        wait_until("the operation has ended", lambda: ended, 10)
+        wait_until(lambda: ended, "the operation has ended", seconds=10)
     thread.join()
     assert ended == [11601]
 

@@ -14,8 +14,8 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from e2e.cluster.up import wait_until
 from support.servers import Server
+from support.waiting import wait_until
 
 MEGABYTES = 12
 BALLAST_BYTES = 7 * 2**20
@@ -156,7 +156,7 @@ def test_a_replica_set_goes_on_when_its_primarys_disk_is_full(
         members[0].kill()
         (small_disk / "ballast").unlink()
         members[0].start()
-        wait_until("the member is back", lambda: len(client.secondaries) == 2)
+        wait_until(lambda: len(client.secondaries) == 2, "the member is back")
         assert [row["_id"] for row in coll.find({}, {"_id": 1}, sort=[("_id", 1)])] == [
             *range(written)
         ]

@@ -3,8 +3,8 @@
     git worktree add --detach /tmp/released COMMIT && make -C /tmp/released install
     .venv/bin/python tests/e2e/formats/make.py /tmp/released
 
-writes `tests/e2e/formats/COMMIT/`: for each folder NAME.tar.xz with the files and NAME.json with what
-clients saw in them. `test_released_formats.py` opens all sets that are there with the present code.
+writes `tests/e2e/formats/COMMIT/`: NAME.tar.xz with each data directory and NAME.json with the data
+clients saw in it. `test_released_formats.py` opens all sets that are there with the present code.
 Run it once for each release whose formats differ from the last one's, and never change a set that
 is there: it stands for what users have on their disks. It needs Linux, since members of a replica
 set listen at addresses of their own (127.0.8.1, …), by which a simulated network knows them later.
@@ -44,6 +44,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from e2e.formats import contents, filling
 from support.servers import RawClient
+from support.waiting import wait_until
 
 Document = dict[str, Any]
 HERE = Path(__file__).resolve().parent
@@ -84,7 +85,17 @@ class Release:
                 command, cwd=self.tree, stdout=log, stderr=log, stdin=subprocess.DEVNULL
             )
         try:
-            yield Running(process, (host, until(lambda: listening_port(process, log_path))))
+            yield Running(
+                process,
+                (
+                    host,
+                    wait_until(
+                        lambda: listening_port(process, log_path),
+                        seconds=WAIT_SECONDS_MAX,
+                        strict=True,
+                    ),
+                ),
+            )
         finally:
             if process.poll() is None:
                 process.terminate()
@@ -119,16 +130,6 @@ class Running:
     def is_primary(self) -> bool:
         """Tell whether it takes writes."""
         return bool(self.send("admin", {"hello": 1})["isWritablePrimary"])
-
-
-def until(condition: Callable[[], Any]) -> Any:
-    """Return the condition's first true value."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        if value := condition():
-            return value
-        time.sleep(0.01)
-    raise TimeoutError("it did not happen")
 
 
 def listening_port(process: subprocess.Popen[bytes], log: Path) -> int:
@@ -246,7 +247,11 @@ def killed(release: Release, scratch: Path, target: Path) -> None:
             described = describe(server, retried)
             before = _data_files(folder)
             server.client.send({"fsync": 1, "$db": "admin"})
-            until(lambda before=before: _data_files(folder) != before)
+            wait_until(
+                lambda before=before: _data_files(folder) != before,
+                seconds=WAIT_SECONDS_MAX,
+                strict=True,
+            )
             server.kill()
         if _left_over(folder / "shard0"):
             break
@@ -318,17 +323,21 @@ def replica_set(release: Release, scratch: Path, target: Path) -> None:
                 }
             },
         )
-        first = until(lambda: _primary(servers))
+        first = wait_until(lambda: _primary(servers), seconds=WAIT_SECONDS_MAX, strict=True)
         retried = fill(servers[first])
         servers[first].send("admin", {"replSetStepDown": 30})
-        second = until(lambda: _primary(servers))
+        second = wait_until(lambda: _primary(servers), seconds=WAIT_SECONDS_MAX, strict=True)
         servers[second].send("shop", {"insert": "terms", "documents": [{"_id": "second"}]})
         servers[second].kill()
         rest = {host: server for host, server in servers.items() if host != second}
-        third = until(lambda: _primary(rest))
+        third = wait_until(lambda: _primary(rest), seconds=WAIT_SECONDS_MAX, strict=True)
         servers[third].send("shop", {"insert": "terms", "documents": [{"_id": "third"}]})
         servers[second] = stack.enter_context(member(second))
-        until(lambda: "lastWrite" in servers[second].send("admin", {"hello": 1}))
+        wait_until(
+            lambda: "lastWrite" in servers[second].send("admin", {"hello": 1}),
+            seconds=WAIT_SECONDS_MAX,
+            strict=True,
+        )
         servers[third].send(
             "shop",
             {"insert": "terms", "documents": [{"_id": "all"}], "writeConcern": {"w": "halls"}},
@@ -362,7 +371,7 @@ def sharded(release: Release, scratch: Path, target: Path) -> None:
             if name == "config":
                 config["configsvr"] = True
             server.send("admin", {"replSetInitiate": config})
-            until(server.is_primary)
+            wait_until(server.is_primary, seconds=WAIT_SECONDS_MAX, strict=True)
         router = stack.enter_context(
             release.running(
                 scratch / "router",
@@ -441,7 +450,7 @@ def processes(release: Release, scratch: Path, target: Path) -> None:
     assert process.stdout.readline().startswith("PSDB is ready")
     rows = json.loads((folder / "cluster.json").read_text())["processes"]
     servers = {row["name"]: Running(process, ("127.0.0.1", row["port"])) for row in rows}
-    primary = servers[until(lambda: _primary(servers))]
+    primary = servers[wait_until(lambda: _primary(servers), seconds=WAIT_SECONDS_MAX, strict=True)]
     filling.make_catalog(primary.send)
     described = describe(primary, write_retryably(primary, "retried"))
     process.terminate()

@@ -19,7 +19,7 @@ from typing import Any
 import bson
 import pytest
 
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
 from e2e.formats.contents import Ask, answer, ask_for, contents, validated
 from psdb.cli import main
 from psdb.launch.cluster import LocalCluster
@@ -37,6 +37,7 @@ from sim.loop import START_SECONDS, SimLoop, run
 from sim.network import Fabric
 from sim.world import EPOCH_MS, SimMachine
 from support.servers import RawClient, Server
+from support.waiting import wait_until
 
 HERE = Path(__file__).resolve().parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if list(path.glob("*.tar.xz")))
@@ -357,10 +358,10 @@ def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     with Cluster(folder, "--replset", "rs0", "--replicas", str(len(ports))) as cluster:
         hosts = [f"127.0.0.1:{port}" for port in ports]
         assert cluster.addresses("rs0") == hosts
-        primary = wait_until("a primary", lambda: cluster.primary(hosts))
+        primary = wait_until(lambda: cluster.primary(hosts), "a primary")
         address = ("127.0.0.1", int(primary.partition(":")[2]))
         asyncio.run(check_and_use(stored, address, first=True))
-        wait_until("equal members", lambda: cluster.same_data(hosts, "shop"))
+        wait_until(lambda: cluster.same_data(hosts, "shop"), "equal members")
 
 
 def is_free(port: int) -> bool:

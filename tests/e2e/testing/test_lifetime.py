@@ -14,8 +14,9 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from e2e.cluster.up import runs, wait_until
+from e2e.cluster.up import runs
 from psdb.testing import DeploymentError, ReplicaSet, Standalone, control
+from support.waiting import wait_until
 
 HOLDS = """
 import os, sys, time
@@ -64,8 +65,8 @@ def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None
     assert len(members) == 2
     os.kill(members[0], signal.SIGSTOP)
     holder.kill()
-    wait_until("its servers are gone", lambda: not servers_of(folder), 10)
-    wait_until("its data are gone", lambda: not folder.parent.exists(), 10)
+    wait_until(lambda: not servers_of(folder), "its servers are gone", seconds=10)
+    wait_until(lambda: not folder.parent.exists(), "its data are gone", seconds=10)
 
 
 def test_a_second_one_is_another_and_stop_ends_it() -> None:
@@ -101,7 +102,7 @@ def test_a_server_process_that_ends_is_told_and_replaced(monkeypatch: pytest.Mon
     monkeypatch.setattr(control, "_server", None)  # that of the other tests goes on
     with Standalone() as lost:
         os.kill(control._server._process.pid, signal.SIGKILL)  # type: ignore[attr-defined]
-        wait_until("its servers are gone", lambda: not servers_of(Path(lost._running["folder"])))
+        wait_until(lambda: not servers_of(Path(lost._running["folder"])), "its servers are gone")
         with pytest.raises(DeploymentError, match="test server has exited"):
             lost.reset()
         with Standalone() as other, MongoClient(other.uri) as client:

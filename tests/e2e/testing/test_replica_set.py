@@ -12,8 +12,8 @@ import pytest
 from pymongo import MongoClient, ReadPreference
 from pymongo.errors import DuplicateKeyError, OperationFailure, PyMongoError
 
-from e2e.cluster.up import wait_until
 from psdb.testing import Fault, ReplicaSet
+from support.waiting import wait_until
 
 Client = MongoClient[dict[str, Any]]
 
@@ -62,7 +62,7 @@ def test_writes_survive_the_loss_of_the_primary(
             found = old.get_database("shop", read_preference=ReadPreference.NEAREST).items
             return found.count_documents({}) == 2
 
-    wait_until("the member has what it missed", is_whole)
+    wait_until(is_whole, "the member has what it missed")
 
 
 def test_a_change_stream_goes_on_over_a_kill(replica_set: ReplicaSet) -> None:
@@ -87,7 +87,7 @@ def test_a_minority_cannot_write(replica_set: ReplicaSet) -> None:
                 for member in replica_set.members
             )
 
-        wait_until("nobody leads", nobody_leads)
+        wait_until(nobody_leads, "nobody leads")
     assert replica_set.wait_for_primary() in replica_set.members
 
 
@@ -101,7 +101,7 @@ def test_delays_add_up_and_are_healed(replica_set: ReplicaSet, client: Client) -
         assert seconds() > 0.2  # to a secondary, and back
     replica_set.delay(100)
     replica_set.heal()
-    wait_until("it is quick again", lambda: seconds() < 0.2)
+    wait_until(lambda: seconds() < 0.2, "it is quick again")
 
 
 def test_a_slow_disk_delays_what_is_acknowledged(replica_set: ReplicaSet, client: Client) -> None:
@@ -112,7 +112,7 @@ def test_a_slow_disk_delays_what_is_acknowledged(replica_set: ReplicaSet, client
 
     with replica_set.slow_disk(replica_set.primary, 300):
         assert seconds() > 0.3
-    wait_until("it is quick again", lambda: seconds() < 0.2)
+    wait_until(lambda: seconds() < 0.2, "it is quick again")
 
 
 def test_a_command_fails_as_often_as_it_is_told(replica_set: ReplicaSet, client: Client) -> None:

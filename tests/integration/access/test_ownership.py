@@ -10,19 +10,13 @@ import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
 from pymongo import MongoClient
-from pymongo.errors import OperationFailure
 
 from integration.access.conftest import logged_in
 from psdb_base.session_id import digest_of
+from support.errors import code_of
 from support.servers import Server
 
 Client = MongoClient[dict[str, Any]]
-
-
-def code_of(ask: Any) -> int | None:
-    with pytest.raises(OperationFailure) as refused:
-        ask()
-    return refused.value.code
 
 
 @pytest.fixture(scope="module")

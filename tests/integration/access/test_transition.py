@@ -10,7 +10,8 @@ import pytest
 from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.launch.key_file import write_key
-from support.replication_kit import Replicas, until
+from support.replication_kit import Replicas
+from support.waiting import wait_until
 
 
 @pytest.mark.long
@@ -26,7 +27,7 @@ def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
         client = replicas.client(username="root", password="p")
         while not ended.is_set():
             row = {"_id": len(written)}
-            until(lambda row=row: client.test.things.replace_one(row, row, upsert=True))
+            wait_until(lambda row=row: client.test.things.replace_one(row, row, upsert=True))
             written.append(1)
 
     def restart(number: int, *flags: str) -> None:
@@ -34,7 +35,7 @@ def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
         member.stop()
         member.arguments = [*replicas.members[number].arguments[:5], "--keyFile", str(key), *flags]
         member.start()
-        until(
+        wait_until(
             lambda: (
                 replicas.direct(number).admin.command("hello").get("secondary")
                 or replicas.direct(number).admin.command("hello")["isWritablePrimary"]
@@ -59,7 +60,7 @@ def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
                 restart(number, *flags)
                 replicas.primary()
         count = len(written)
-        until(lambda: len(written) > count or failures)
+        wait_until(lambda: len(written) > count or failures)
         ended.set()
         writer.join()
         assert not failures

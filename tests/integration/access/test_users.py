@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -10,15 +10,10 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from integration.access.conftest import logged_in
+from support.errors import code_of
 from support.servers import Server
 
 Client = MongoClient[dict[str, Any]]
-
-
-def code_of(work: Callable[[], Any]) -> int:
-    with pytest.raises(OperationFailure) as caught:
-        work()
-    return caught.value.code or 0
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """Run recorded cases and show how PSDB's answers differ.
 
-PYTHONPATH=tests python -m integration.behaviour.run [--only REGEX] [--show N] [--router] [--write-known]
+PYTHONPATH=tests python -m integration.behaviour.run [--only REGEX] [--show N] [--router]
+    [--write-known]
 """
 
 from __future__ import annotations

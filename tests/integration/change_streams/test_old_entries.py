@@ -7,7 +7,7 @@ import tarfile
 from bson import Timestamp
 from pymongo import MongoClient
 
-from integration.sharding.writers import code_of
+from support.errors import code_of
 from support.servers import ROOT, Server
 
 

@@ -15,8 +15,8 @@ from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.up import Cluster
-from integration.sharding.writers import code_of
 from psdb.testing import ShardedCluster
+from support.errors import code_of
 from support.servers import Server
 
 Db = Database[dict[str, Any]]

@@ -67,7 +67,7 @@ def put(where: Any, path: str, value: Any) -> Any:
     return out
 
 
-def code_of(reply: Doc) -> int:
+def reply_code(reply: Doc) -> int:
     if not reply["ok"]:
         return int(reply["code"])
     errors = reply.get("writeErrors")
@@ -97,6 +97,6 @@ def test_values_are_taken_as_mongodb_takes_them(
         command = put(section.command, path, VALUES[name])
         (reply,) = member.ask([(section.database, command)])
         ready = not reply["ok"]
-        if code_of(reply) != code:
-            wrong.append(f"{path} = {name}: {code_of(reply)} instead of {code}")
+        if reply_code(reply) != code:
+            wrong.append(f"{path} = {name}: {reply_code(reply)} instead of {code}")
     assert not wrong, "\n".join(wrong)

@@ -7,14 +7,9 @@ from typing import Any
 import pytest
 from pymongo.errors import OperationFailure, WriteError
 
-from support.replication_kit import until
+from support.errors import code_of
 from support.servers import Server
-
-
-def code_of(db: Any, command: dict[str, Any]) -> int | None:
-    with pytest.raises(OperationFailure) as caught:
-        db.command(command)
-    return caught.value.code
+from support.waiting import wait_until
 
 
 def test_options_that_are_kept_and_shown(db: Any) -> None:
@@ -59,7 +54,7 @@ def test_options_that_are_kept_and_shown(db: Any) -> None:
     ],
 )
 def test_options_that_are_refused(db: Any, options: dict[str, Any], code: int) -> None:
-    assert code_of(db, {"create": "bad", **options}) == code
+    assert code_of(db.command, {"create": "bad", **options}) == code
 
 
 def test_a_collection_said_not_to_be_capped_may_be_of_any_kind(db: Any) -> None:
@@ -68,7 +63,9 @@ def test_a_collection_said_not_to_be_capped_may_be_of_any_kind(db: Any) -> None:
     found = db.list_collections(filter={"name": {"$in": ["t", "v"]}})
     kinds = {one["name"]: one["type"] for one in found}
     assert kinds == {"t": "timeseries", "v": "view"}
-    code = code_of(db, {"create": "u", "capped": True, "size": 9, "timeseries": {"timeField": "t"}})
+    code = code_of(
+        db.command, {"create": "u", "capped": True, "size": 9, "timeseries": {"timeField": "t"}}
+    )
     assert code == 72
 
 
@@ -80,10 +77,10 @@ def test_views_over_views_their_cycles_and_collation(db: Any) -> None:
     db.command("create", "v3", viewOn="c", collation=folded)
     assert list(db.v2.find()) == [{"_id": 2, "a": "X", "b": 1}]
     assert db.v3.count_documents({"a": "x"}) == 2
-    assert code_of(db, {"collMod": "v1", "viewOn": "v2", "pipeline": []}) == 5
-    assert code_of(db, {"create": "v4", "viewOn": "v4"}) == 5
-    assert code_of(db, {"create": "v4", "viewOn": "v1", "collation": folded}) == 167
-    assert code_of(db, {"create": "v4", "viewOn": "v3"}) == 167
+    assert code_of(db.command, {"collMod": "v1", "viewOn": "v2", "pipeline": []}) == 5
+    assert code_of(db.command, {"create": "v4", "viewOn": "v4"}) == 5
+    assert code_of(db.command, {"create": "v4", "viewOn": "v1", "collation": folded}) == 167
+    assert code_of(db.command, {"create": "v4", "viewOn": "v3"}) == 167
     with pytest.raises(OperationFailure) as caught:
         list(db.v3.find({"a": "x"}, collation={"locale": "fr"}))
     assert caught.value.code == 167
@@ -93,12 +90,12 @@ def test_views_over_views_their_cycles_and_collation(db: Any) -> None:
         {"collStats": "v1"},
         {"convertToCapped": "v1", "size": 10},
     ):
-        assert code_of(db, command) == 166
+        assert code_of(db.command, command) == 166
     with pytest.raises(WriteError) as refused:
         db.v1.insert_one({})
     assert refused.value.code == 166
-    assert code_of(db, {"collMod": "v1", "validator": {}}) == 72
-    assert code_of(db, {"collMod": "c", "viewOn": "x", "pipeline": []}) == 72
+    assert code_of(db.command, {"collMod": "v1", "validator": {}}) == 72
+    assert code_of(db.command, {"collMod": "c", "viewOn": "x", "pipeline": []}) == 72
 
 
 def test_validation_actions(server: Server, db: Any) -> None:
@@ -113,7 +110,7 @@ def test_validation_actions(server: Server, db: Any) -> None:
         lines = [line for line in server.log_text().splitlines() if db.c.full_name in line]
         return [line for line in lines if '"id":20294' in line]
 
-    until(lambda: len(logged()) == 2)  # the log is written beside the answers
+    wait_until(lambda: len(logged()) == 2)  # the log is written beside the answers
     assert "7654321" not in "".join(logged())
     db.command("collMod", "c", validationAction="error", validationLevel="moderate")
     db.c.update_one({"a": -7654321}, {"$set": {"a": -1}})
@@ -133,9 +130,9 @@ def test_a_capped_collection_is_resized(db: Any) -> None:
     db.ring.insert_one({"_id": 20})
     assert [d["_id"] for d in db.ring.find()] == [18, 19, 20]
     assert db.ring.options() == {"capped": True, "size": 8192, "max": 3}
-    assert code_of(db, {"collMod": "nowhere", "cappedMax": 3}) == 26
+    assert code_of(db.command, {"collMod": "nowhere", "cappedMax": 3}) == 26
     db.plain.insert_one({})
-    assert code_of(db, {"collMod": "plain", "cappedMax": 3}) == 72
+    assert code_of(db.command, {"collMod": "plain", "cappedMax": 3}) == 72
 
 
 def test_names_that_differ_in_case_only(client: Any, db: Any, member_db: Any) -> None:
@@ -153,8 +150,8 @@ def test_names_that_differ_in_case_only(client: Any, db: Any, member_db: Any) ->
 
 @pytest.mark.parametrize("name", ["a$b", ".a", "system.nonsense", "x" * 300])
 def test_names_that_no_collection_may_have(db: Any, name: str) -> None:
-    assert code_of(db, {"create": name}) == 73
-    assert code_of(db, {"insert": name, "documents": [{}]}) == 73
+    assert code_of(db.command, {"create": name}) == 73
+    assert code_of(db.command, {"insert": name, "documents": [{}]}) == 73
 
 
 def test_any_other_name_is_kept_over_files(client: Any, db: Any) -> None:

@@ -13,10 +13,11 @@ from bson import Binary, Decimal128, Int64, Timestamp
 from pymongo import InsertOne, MongoClient
 from pymongo.errors import BulkWriteError
 
-from integration.sharding.writers import code_of, wait_until
 from psdb.testing import ReplicaSet, ShardedCluster
 from psdb_wire.frames import build_op_msg
+from support.errors import code_of
 from support.servers import RawClient, Server
+from support.waiting import wait_until
 
 IDS = [0, 1, Int64(1), 1.0, True, "a", "longer", None, [1], {"$gt": 0}, {"a": 1}, 2, 3, 4]
 VALUES = [1, "x", [1], {"$a": 1}, None, float("inf"), Decimal128("1.0"), Timestamp(1, 0), "$5"]
@@ -129,7 +130,9 @@ def test_what_the_road_asks_holds_at_once(client):
     admin.command("fsync", lock=True)
     with ThreadPoolExecutor() as pool, MongoClient(*client.address) as other:
         writing = pool.submit(db.c.insert_one, {})
-        wait_until(lambda: other.admin.command("currentOp", waitingForLock=True)["inprog"])
+        wait_until(
+            lambda: other.admin.command("currentOp", waitingForLock=True)["inprog"], strict=True
+        )
         assert other.asked.c.count_documents({}) == 10
         other.admin.command("fsyncUnlock")
         writing.result()

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 from pymongo import GEO2D, GEOSPHERE, TEXT, MongoClient
 from pymongo.database import Database
-from pymongo.errors import OperationFailure
+
+from support.errors import code_of
 
 Db = Database[dict[str, Any]]
 
@@ -21,12 +22,6 @@ PLACES = [
     {"_id": 4, "name": "nowhere"},
 ]  # fmt: skip
 HERE = {"type": "Point", "coordinates": [-73.9667, 40.78]}
-
-
-def code_of(call: Any) -> int:
-    with pytest.raises(OperationFailure) as caught:
-        call()
-    return int(caught.value.code or 0)
 
 
 @pytest.fixture

@@ -10,15 +10,10 @@ from pymongo import ASCENDING, IndexModel, MongoClient
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
+from support.errors import code_of
 from support.servers import Server
 
 Db = Database[dict[str, Any]]
-
-
-def code_of(call: Any) -> int:
-    with pytest.raises(OperationFailure) as caught:
-        call()
-    return int(caught.value.code or 0)
 
 
 def test_an_index_becomes_unique_in_two_steps(db: Db) -> None:

@@ -6,8 +6,7 @@ All of it through the router: what is killed is the shard's operation that it sh
 from __future__ import annotations
 
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,6 +15,7 @@ from pymongo import MongoClient
 from pymongo.collection import Collection
 
 from support.servers import RawClient, Server
+from support.waiting import wait_until
 
 Doc = dict[str, Any]
 DOCUMENTS = 3000
@@ -78,16 +78,6 @@ def running(coll: Collection[Doc], comment: str) -> list[Doc]:
     return list(coll.database.client.admin.aggregate(stages))
 
 
-def until(condition: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + BOUND_SECONDS
-    while time.monotonic() < deadline:
-        found = condition()
-        if found:
-            return found
-        time.sleep(0.002)
-    raise AssertionError("it does not come about")
-
-
 class Running:
     """A command that runs in a thread on a socket of its own."""
 
@@ -117,7 +107,9 @@ def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name:
     assert (late["ok"], late.get("code")) == (0.0, 50), late
 
     work = Running(server, command(name, comment=f"kill {name}"))
-    (row,) = until(lambda: running(things, f"kill {name}"))
+    (row,) = wait_until(
+        lambda: running(things, f"kill {name}"), seconds=BOUND_SECONDS, interval=0.002, strict=True
+    )
     things.database.client.admin.command("killOp", op=row["opid"])
     reply = work.join()
     assert (reply["ok"], reply["code"], reply["codeName"]) == (0.0, 11601, "Interrupted"), reply
@@ -125,9 +117,16 @@ def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name:
 
     gone = RawClient(("127.0.0.1", server.port))
     gone.send(command(name, comment=f"gone {name}"))
-    until(lambda: running(things, f"gone {name}"))
+    wait_until(
+        lambda: running(things, f"gone {name}"), seconds=BOUND_SECONDS, interval=0.002, strict=True
+    )
     gone.close()
-    until(lambda: not running(things, f"gone {name}"))
+    wait_until(
+        lambda: not running(things, f"gone {name}"),
+        seconds=BOUND_SECONDS,
+        interval=0.002,
+        strict=True,
+    )
     assert list(things.index_information()) == ["_id_"]
     assert things.estimated_document_count() == DOCUMENTS
     assert things.find_one({"_id": 1}) is not None
@@ -155,7 +154,9 @@ def test_a_get_more_under_way_ends_with_its_cursor(
     cursor_id = Int64(raw.command({**CURSORS[name], **on})["cursor"]["id"])
     get_more = {"getMore": cursor_id, "collection": "v", **on}
     work = Running(server, {**get_more, "comment": how + name})
-    until(lambda: running(things, how + name))
+    wait_until(
+        lambda: running(things, how + name), seconds=BOUND_SECONDS, interval=0.002, strict=True
+    )
     if how == "killCursors":
         reply = raw.command({"killCursors": "v", "cursors": [cursor_id], **on})
         assert reply["cursorsKilled"] == [cursor_id]
@@ -193,7 +194,12 @@ def test_an_idle_cursor_learns_that_its_collection_is_gone(db: Any, how: str) ->
 def test_an_index_that_is_dropped_while_it_is_built(server: Server, things: Any) -> None:
     for target in ("many_1", {"many": 1}, "*"):
         work = Running(server, command("createIndexes", comment="drop it"))
-        until(lambda: any("progress" in row for row in running(things, "drop it")))
+        wait_until(
+            lambda: any("progress" in row for row in running(things, "drop it")),
+            seconds=BOUND_SECONDS,
+            interval=0.002,
+            strict=True,
+        )
         reply = things.database.command("dropIndexes", "c", index=target)
         assert reply["nIndexesWas"] == 2
         built = work.join()
@@ -204,7 +210,12 @@ def test_an_index_that_is_dropped_while_it_is_built(server: Server, things: Any)
 def test_a_collection_that_is_dropped_while_an_index_is_built(server: Server, things: Any) -> None:
     try:
         work = Running(server, command("createIndexes", comment="drop all"))
-        until(lambda: any("progress" in row for row in running(things, "drop all")))
+        wait_until(
+            lambda: any("progress" in row for row in running(things, "drop all")),
+            seconds=BOUND_SECONDS,
+            interval=0.002,
+            strict=True,
+        )
         things.drop()
         assert work.join().get("code") == 276
         assert "c" not in things.database.list_collection_names()

@@ -8,17 +8,11 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 from pymongo.database import Database
-from pymongo.errors import OperationFailure
 
+from support.errors import code_of
 from support.servers import Server
 
 Db = Database[dict[str, Any]]
-
-
-def code_of(call: Any) -> int:
-    with pytest.raises(OperationFailure) as caught:
-        call()
-    return int(caught.value.code or 0)
 
 
 def planner(db: Db, command: dict[str, Any]) -> dict[str, Any]:

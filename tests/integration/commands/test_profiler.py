@@ -11,8 +11,8 @@ import pytest
 from pymongo import MongoClient, ReplaceOne, UpdateOne
 from pymongo.errors import OperationFailure
 
-from support.replication_kit import until
 from support.servers import Server
+from support.waiting import wait_until
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def test_the_slow_query_log(member_server: Server, member_db: Any) -> None:
         ]
         return [line["attr"] for line in lines if line["attr"]["command"] == "find"]
 
-    (attr,) = until(finds)  # the log is written beside the answers
+    (attr,) = wait_until(finds)  # the log is written beside the answers
     assert (attr["planSummary"], attr["docsExamined"], attr["nreturned"]) == ("COLLSCAN", 50, 1)
     assert "remote" in attr
     assert "reslen" in attr

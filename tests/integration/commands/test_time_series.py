@@ -11,6 +11,7 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import BulkWriteError, CollectionInvalid, OperationFailure
 
+from support.errors import code_of
 from support.servers import Server
 
 START = datetime.datetime(2026, 1, 1)
@@ -24,12 +25,6 @@ def weather(db: Any) -> Any:
         {"_id": n, "t": START + n * HOUR, "m": {"sensor": n % 3}, "c": n / 2} for n in range(48)
     )
     return series
-
-
-def code_of(call: Any, *args: Any, **options: Any) -> int | None:
-    with pytest.raises(OperationFailure) as caught:
-        call(*args, **options)
-    return caught.value.code
 
 
 def test_listed_as_time_series(db: Any, weather: Any) -> None:

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from pymongo.errors import OperationFailure
 
-from support.replication_kit import Client, Replicas, until
+from support.replication_kit import Client, Replicas
+from support.waiting import wait_until
 
 
 @pytest.mark.long
@@ -35,10 +36,10 @@ def test_a_member_starts_on_a_copy_of_another_ones_files(tmp_path: Path) -> None
             ]
             return counts == [101] * 3
 
-        until(all_have_it)
+        wait_until(all_have_it)
         config = client.admin.command("replSetGetConfig")["config"]
         assert [row["host"] for row in config["members"]] == replicas.hosts
-        until(lambda: _states(client) == ["PRIMARY", "SECONDARY", "SECONDARY"])
+        wait_until(lambda: _states(client) == ["PRIMARY", "SECONDARY", "SECONDARY"])
 
         # A second name of the same server is refused, and makes it no other member.
         config["version"] += 10  # the copy gets its id, and then its vote, by versions of their own

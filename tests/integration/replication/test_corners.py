@@ -8,7 +8,8 @@ import pytest
 from pymongo import ReadPreference, WriteConcern
 from pymongo.errors import OperationFailure, WriteConcernError
 
-from support.replication_kit import Replicas, until
+from support.replication_kit import Replicas
+from support.waiting import wait_until
 
 
 @pytest.mark.long
@@ -23,7 +24,7 @@ def test_large_documents_time_limits_and_priorities(tmp_path: Path) -> None:
         for number, place in enumerate(("here", "there", "there")):
             document["members"][number]["tags"] = {"place": place}
         replicas.direct(0).admin.command("replSetInitiate", document)
-        until(lambda: replicas.primary() == 1)
+        wait_until(lambda: replicas.primary() == 1)
 
         client = replicas.client()
         large = {"_id": 1, "text": "x" * 9_000_000}
@@ -48,7 +49,7 @@ def test_large_documents_time_limits_and_priorities(tmp_path: Path) -> None:
         assert client.t.c.count_documents({}) == 4
 
         replicas.members[2].kill()
-        until(lambda: not replicas.direct(1).admin.command("hello")["isWritablePrimary"])
+        wait_until(lambda: not replicas.direct(1).admin.command("hello")["isWritablePrimary"])
         there = replicas.direct(1).t.get_collection("c", read_preference=ReadPreference.NEAREST)
         assert there.count_documents({}) == 4
 
@@ -84,7 +85,7 @@ def test_a_standalone_becomes_a_set_and_stays_one(tmp_path: Path) -> None:
         config["members"].append({"_id": 1, "host": replicas.hosts[1], "votes": 0, "priority": 0})
         admin.command("replSetReconfig", {**config, "version": config["version"] + 1})
         there = replicas.direct(1).t.get_collection("c", read_preference=ReadPreference.NEAREST)
-        until(lambda: there.count_documents({}) == 50)
+        wait_until(lambda: there.count_documents({}) == 50)
         assert list(there.index_information()) == ["_id_", "x_1"]
         status = admin.command("replSetGetStatus")
         assert status["votingMembersCount"] == 1

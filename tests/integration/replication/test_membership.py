@@ -10,7 +10,8 @@ import pytest
 from pymongo import ReadPreference
 from pymongo.errors import OperationFailure
 
-from support.replication_kit import Replicas, until
+from support.replication_kit import Replicas
+from support.waiting import wait_until
 
 
 def _change(replicas: Replicas, change: Any) -> None:
@@ -40,8 +41,8 @@ def test_a_set_grows_from_one_loses_a_folder_and_shrinks(tmp_path: Path) -> None
         for number in (1, 2):
             row = {"_id": number, "host": replicas.hosts[number]}
             _change(replicas, lambda config, row=row: config["members"].append(row))
-            until(lambda number=number: _votes(replicas) == number + 1)  # type: ignore[misc]
-        until(lambda: _count(replicas, 1) == _count(replicas, 2) == 200)
+            wait_until(lambda number=number: _votes(replicas) == number + 1)  # type: ignore[misc]
+        wait_until(lambda: _count(replicas, 1) == _count(replicas, 2) == 200)
 
         replicas.members[2].kill()
         shutil.rmtree(replicas.members[2].dbpath)
@@ -50,15 +51,15 @@ def test_a_set_grows_from_one_loses_a_folder_and_shrinks(tmp_path: Path) -> None
             _change(replicas, lambda config: config["members"][1].update(votes=0, priority=0))
         assert refused.value.code == 74, "its two voters could not commit it"
         replicas.members[2].start()
-        until(lambda: _count(replicas, 2) == 201)
-        until(lambda: _votes(replicas) == 3)
+        wait_until(lambda: _count(replicas, 2) == 201)
+        wait_until(lambda: _votes(replicas) == 3)
 
         _change(replicas, lambda config: config["members"][2].update(priority=0, hidden=True))
         hosts = replicas.direct(0).admin.command("hello")
         assert hosts["hosts"] == replicas.hosts[:2]
         _change(replicas, lambda config: config["members"].pop())
-        until(lambda: _votes(replicas) == 2)
-        until(lambda: "isreplicaset" in replicas.direct(2).admin.command("hello"))
+        wait_until(lambda: _votes(replicas) == 2)
+        wait_until(lambda: "isreplicaset" in replicas.direct(2).admin.command("hello"))
         with pytest.raises(OperationFailure) as caught:
             replicas.direct(2).admin.command("replSetGetStatus")
         assert caught.value.code == 93

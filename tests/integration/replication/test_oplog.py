@@ -18,8 +18,9 @@ from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
-from e2e.cluster.up import Cluster, wait_until
+from e2e.cluster.up import Cluster
 from support.servers import ROOT
+from support.waiting import wait_until
 
 Client = MongoClient[dict[str, Any]]
 Db = Database[dict[str, Any]]
@@ -108,7 +109,7 @@ def test_a_tail_gives_each_entry_once(source: Client) -> None:
     seen: list[Any] = []
     for start in range(0, 50, 10):
         things.insert_many([{"_id": start + number} for number in range(10)])
-        wait_until("the entries", lambda: seen.extend(tail) or len(seen) >= start + 10)  # noqa: B023
+        wait_until(lambda: seen.extend(tail) or len(seen) >= start + 10, "the entries")  # noqa: B023
     assert [entry["o"]["_id"] for entry in seen] == list(range(50))
     assert tail.alive
 
@@ -117,7 +118,7 @@ def test_a_tail_gives_each_entry_once(source: Client) -> None:
 def test_a_quiet_set_writes_entries(source: Client) -> None:
     start = newest(source)
     query = {"ts": {"$gt": start}, "op": "n", "o.msg": "periodic noop"}
-    wait_until("an entry", lambda: oplog(source).find_one(query))
+    wait_until(lambda: oplog(source).find_one(query), "an entry")
 
 
 # -- applying --------------------------------------------------------------------------------------

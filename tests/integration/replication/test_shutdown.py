@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from pymongo.errors import AutoReconnect, OperationFailure, PyMongoError
 
-from support.replication_kit import Replicas, until
+from support.replication_kit import Replicas
+from support.waiting import wait_until
 
 WRITERS = 4
 ELECTION_SECONDS = 20
@@ -48,7 +49,7 @@ class Writers:
     def went_on(self, by: int = 5) -> None:
         """Wait until each has written some more."""
         before = list(self.done)
-        until(
+        wait_until(
             lambda: (
                 self.errors
                 or all(now >= then + by for now, then in zip(self.done, before, strict=True))
@@ -88,7 +89,7 @@ def test_a_primary_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
                 log = replicas.members[old].log_text()
                 assert log.index('"oldState":"PRIMARY"') < log.index("Shutting down")
                 replicas.members[old].start()
-                until(lambda: len(_healthy(replicas)) == 3)
+                wait_until(lambda: len(_healthy(replicas)) == 3)
         finally:
             writers.stop()
         assert not writers.errors

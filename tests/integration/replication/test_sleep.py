@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from support.replication_kit import Replicas, until
+from support.replication_kit import Replicas
+from support.waiting import wait_until
 
 ASLEEP_SECONDS = 6.0
 BACK_SECONDS_MAX = 10.0
@@ -29,10 +30,10 @@ def test_a_set_goes_on_after_all_its_processes_were_stopped(tmp_path: Path) -> N
         for pid in processes:
             os.kill(pid, signal.SIGCONT)
         second = {"_id": 1}
-        until(
+        wait_until(
             lambda: client.t.c.replace_one(second, second, upsert=True).acknowledged,
-            BACK_SECONDS_MAX,
+            seconds=BACK_SECONDS_MAX,
         )
         assert next(cursor)["_id"] == 0
-        until(replicas.settled)
+        wait_until(replicas.settled)
         assert client.t.c.count_documents({}) == 2

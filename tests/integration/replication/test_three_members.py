@@ -21,8 +21,9 @@ from pymongo.errors import (
 )
 from pymongo.read_concern import ReadConcern
 
-from support.replication_kit import Replicas, until
+from support.replication_kit import Replicas
 from support.servers import RawClient
+from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +61,7 @@ def test_every_member_has_what_was_written_with_all(replicas: Replicas) -> None:
     client.t.all.insert_many([{"_id": number} for number in range(500)])
     client.t.all.create_index("x")
     client.t.all.insert_one({"_id": 500})
-    until(replicas.settled)
+    wait_until(replicas.settled)
     for number in range(3):
         there = replicas.direct(number).t.get_collection(
             "all", read_preference=ReadPreference.NEAREST
@@ -82,7 +83,7 @@ def test_a_secondary_reads_when_asked_to_and_never_writes(replicas: Replicas) ->
         connection.t.command({**command, "$readPreference": {"mode": "secondaryPreferred"}})
     assert "topologyVersion" in caught.value.details  # type: ignore[operator]
     preferred = connection.t.get_collection("reads", read_preference=ReadPreference.SECONDARY)
-    until(lambda: preferred.find_one() == {"_id": 1})
+    wait_until(lambda: preferred.find_one() == {"_id": 1})
     with pytest.raises(NotPrimaryError) as caught:
         connection.t.reads.insert_one({"_id": 2})
     assert caught.value.details["code"] == 10107  # type: ignore[index]
@@ -103,7 +104,7 @@ def test_status_lists_the_members(replicas: Replicas) -> None:
     assert status["set"] == "rs0"
     assert status["myState"] == 1
     assert [row["name"] for row in status["members"]] == replicas.hosts
-    until(lambda: _states(replicas) == ["PRIMARY", "SECONDARY", "SECONDARY"])
+    wait_until(lambda: _states(replicas) == ["PRIMARY", "SECONDARY", "SECONDARY"])
     for row in status["members"]:
         assert row["health"] == 1.0
         assert row["optime"]["ts"] > Timestamp(0, 0)
@@ -157,9 +158,9 @@ def test_a_killed_primary_costs_a_moment_and_no_write(replicas: Replicas) -> Non
         replicas.members[primary].kill()
         collection.insert_one({"_id": f"{round_} after"})
         replicas.members[primary].start()
-        until(lambda: len(_states(replicas)) == 3 and "DOWN" not in str(_states(replicas)))
+        wait_until(lambda: len(_states(replicas)) == 3 and "DOWN" not in str(_states(replicas)))
     assert collection.count_documents({}) == 4
-    until(replicas.settled)
+    wait_until(replicas.settled)
 
 
 def test_a_restart_of_all_keeps_everything(tmp_path: Path) -> None:
@@ -343,7 +344,7 @@ def test_the_oplog_can_be_read_and_tailed_on_every_member(replicas: Replicas) ->
     collection.delete_one({"_id": 1})
     for number in range(3):
         client = replicas.direct(number)
-        until(replicas.settled)
+        wait_until(replicas.settled)
         oplog = client.local.get_collection(
             "oplog.rs", read_preference=ReadPreference.SECONDARY_PREFERRED
         )
@@ -356,7 +357,7 @@ def test_the_oplog_can_be_read_and_tailed_on_every_member(replicas: Replicas) ->
         tail = oplog.find({"ns": "t.tailed"}, cursor_type=CursorType.TAILABLE_AWAIT)
         replicas.client(w=3).t.tailed.insert_one({"_id": number})
         seen: list[Any] = []
-        until(lambda: seen.extend(tail) or any(row["o"] == {"_id": number} for row in seen))  # noqa: B023
+        wait_until(lambda: seen.extend(tail) or any(row["o"] == {"_id": number} for row in seen))  # noqa: B023
         with pytest.raises((OperationFailure, NotPrimaryError)):
             client.local["oplog.rs"].insert_one({})
 
@@ -402,7 +403,7 @@ def test_every_member_knows_the_shard_it_belongs_to(replicas: Replicas) -> None:
     assert names() == [None] * 3
     identity = {"shardName": "a", "configsvrConnectionString": "c/h:1", "$db": "admin"}
     assert primary.command({"_shardsvrSetIdentity": 1, **identity})["ok"] == 1
-    until(lambda: names() == ["a"] * 3)
+    wait_until(lambda: names() == ["a"] * 3)
     assert primary.command({"_shardsvrClearIdentity": 1, "$db": "admin"})["ok"] == 1
     primary.close()
-    until(lambda: names() == [None] * 3)
+    wait_until(lambda: names() == [None] * 3)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,6 +10,7 @@ import pytest
 from bson.int64 import Int64
 
 from support.servers import RawClient
+from support.waiting import wait_until
 
 LONG = {
     "$reduce": {
@@ -59,16 +59,6 @@ def rows(db: Any, comment: str) -> list[dict[str, Any]]:
     return list(db.client.admin.aggregate(stages))
 
 
-def until(condition: Any) -> Any:
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        found = condition()
-        if found:
-            return found
-        time.sleep(0.005)
-    raise AssertionError("it does not come about")
-
-
 def started(client: RawClient, document: dict[str, Any]) -> tuple[threading.Thread, list[Any]]:
     replies: list[Any] = []
     thread = threading.Thread(target=lambda: replies.append(client.command(document)))
@@ -84,16 +74,16 @@ def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: st
     assert (late["ok"], late.get("code")) == (0.0, 50), late
 
     thread, replies = started(RawClient(address), {**on, "comment": "kill"})
-    for row in until(lambda: rows(split, "kill")):
+    for row in wait_until(lambda: rows(split, "kill"), interval=0.005, strict=True):
         split.client.admin.command("killOp", op=row["opid"])
     thread.join(60)
     assert (replies[0]["ok"], replies[0]["code"]) == (0.0, 11601), replies
 
     gone = RawClient(address)
     gone.send({**on, "comment": "gone"})
-    until(lambda: rows(split, "gone"))
+    wait_until(lambda: rows(split, "gone"), interval=0.005, strict=True)
     gone.close()
-    until(lambda: not rows(split, "gone"))
+    wait_until(lambda: not rows(split, "gone"), interval=0.005, strict=True)
 
 
 def test_long_work_behind_a_merge_is_counted_by_who_gives_turns(split: Any) -> None:
@@ -113,10 +103,10 @@ def test_a_merged_get_more_ends_with_its_cursor(sharded: Any, split: Any, name: 
     thread, replies = started(RawClient(address), get_more)
     busy = {"op": "getmore", "ns": f"{split.name}.c"}
     shown = [{"$currentOp": {"localOps": name == "group"}}, {"$match": busy}]
-    until(lambda: list(split.client.admin.aggregate(shown)))
+    wait_until(lambda: list(split.client.admin.aggregate(shown)), interval=0.005, strict=True)
     reply = raw.command({"killCursors": "c", "cursors": [cursor_id], **on})
     assert reply["cursorsKilled"] == [cursor_id]
     thread.join(60)
     assert (replies[0].get("code"), replies[0].get("codeName")) == (237, "CursorKilled"), replies
     assert raw.command(get_more)["code"] == 43
-    until(lambda: not list(split.client.admin.aggregate(shown)))
+    wait_until(lambda: not list(split.client.admin.aggregate(shown)), interval=0.005, strict=True)

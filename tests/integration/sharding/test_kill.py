@@ -14,6 +14,7 @@ import pytest
 from pymongo.errors import PyMongoError
 
 from support.servers import Server
+from support.waiting import wait_until
 
 DOCUMENTS = 400
 WRITERS = 2
@@ -88,13 +89,6 @@ def _value(collection: Any, key: int) -> int:
             time.sleep(0.05)
 
 
-def wait(seconds: float, done: Any) -> None:
-    deadline = time.monotonic() + seconds
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
 def move(client: pymongo.MongoClient, key: int, to: str) -> bool:
     try:
         client.admin.command("moveChunk", "test.counters", find={"k": key}, to=to)
@@ -138,8 +132,8 @@ def _move_and_kill(cluster: Cluster) -> None:
         for key in (50, 150, 250):
             move(cluster.clients[turn % 2], key, to)
         killer.join()
-    wait(30, lambda: move(cluster.clients[0], 50, "a"))
-    wait(30, lambda: move(cluster.clients[1], 350, "b"))
+    wait_until(lambda: move(cluster.clients[0], 50, "a"), seconds=30, strict=True)
+    wait_until(lambda: move(cluster.clients[1], 350, "b"), seconds=30, strict=True)
 
 
 def _check_rest(cluster: Cluster) -> None:
@@ -148,7 +142,11 @@ def _check_rest(cluster: Cluster) -> None:
         pymongo.MongoClient(server.uri, directConnection=True) for server in cluster.shards.values()
     ]
     try:
-        wait(40, lambda: sum(c.test.counters.count_documents({}) for c in direct) == DOCUMENTS)
+        wait_until(
+            lambda: sum(c.test.counters.count_documents({}) for c in direct) == DOCUMENTS,
+            seconds=40,
+            strict=True,
+        )
     finally:
         for client in direct:
             client.close()

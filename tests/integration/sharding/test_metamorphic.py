@@ -15,7 +15,7 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from pymongo.errors import PyMongoError
 
-from e2e.cluster.up import wait_until
+from support.waiting import wait_until
 
 QUERIES: list[dict[str, Any]] = [
     {},
@@ -212,8 +212,8 @@ def test_balanced_is_as_unsharded(sharded: Any, db: pymongo.database.Database, s
     def until_it_moves() -> None:
         nonlocal seen
         wait_until(
-            "the balancer moves a range",
             lambda: client.config.changelog.count_documents(moves) > seen,
+            "the balancer moves a range",
         )
         seen = client.config.changelog.count_documents(moves)
 

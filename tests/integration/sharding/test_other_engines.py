@@ -11,9 +11,11 @@ from bson import Int64
 from pymongo import InsertOne, MongoClient
 from pymongo.errors import OperationFailure
 
-from integration.sharding.writers import code_of, wait_until, written
+from integration.sharding.writers import written
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
+from support.errors import code_of
 from support.other_engines import other_engine
+from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module", params=["standalone", "set", "ferretdb", "mongod"])
@@ -131,7 +133,10 @@ def test_a_move_outlives_the_config_server(mixed):
     with ThreadPoolExecutor() as pool:
         moving = pool.submit(mixed.move, "cut", "shard0")
         under_way = {"attempt": {"$exists": True}}
-        wait_until(lambda: mixed.one.config.ddlCoordinators.find_one(under_way) or moving.done())
+        wait_until(
+            lambda: mixed.one.config.ddlCoordinators.find_one(under_way) or moving.done(),
+            strict=True,
+        )
         mixed.cluster.lose_config_servers().end()
         moving.result()
     assert mixed.other.cut.c.count_documents({}) == 100

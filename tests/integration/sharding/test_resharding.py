@@ -7,7 +7,9 @@ from datetime import datetime
 import pytest
 from bson import Int64, MaxKey, MinKey
 
-from integration.sharding.writers import code_of, wait_until, written
+from integration.sharding.writers import written
+from support.errors import code_of
+from support.waiting import wait_until
 
 SERIES = {"timeField": "t", "metaField": "m"}
 
@@ -208,8 +210,10 @@ def test_a_key_is_analyzed(db, run):
         listed = {"$listSampledQueries": {"namespace": db.c.full_name}}
         return list(db.client.admin.aggregate([listed, {"$match": {"cmdName": name}}]))
 
-    wait_until(lambda: db.c.find_one({"k": 5}) and sampled("find"))
-    wait_until(lambda: db.c.update_one({"_id": 5}, {"$set": {"k": 5}}) and sampled("update"))
+    wait_until(lambda: db.c.find_one({"k": 5}) and sampled("find"), strict=True)
+    wait_until(
+        lambda: db.c.update_one({"_id": 5}, {"$set": {"k": 5}}) and sampled("update"), strict=True
+    )
     assert run("configureQueryAnalyzer", mode="off")["oldConfiguration"]["samplesPerSecond"] == 50
     by_k, by_id = (run("analyzeShardKey", key={name: 1}) for name in ("k", "_id"))
     found = by_k["keyCharacteristics"]

@@ -7,8 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from pymongo import MongoClient
 
-from integration.sharding.writers import code_of, wait_until, written
+from integration.sharding.writers import written
 from psdb.testing import ShardedCluster
+from support.errors import code_of
+from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -21,7 +23,7 @@ def cluster():
 def progress(admin):
     """Wait until a resharding has copied everything once; return its row of `currentOp`."""
     wanted = [{"$currentOp": {}}, {"$match": {"coordinatorState": "applying"}}]
-    return wait_until(lambda: list(admin.aggregate(wanted)))[0]
+    return wait_until(lambda: list(admin.aggregate(wanted)), strict=True)[0]
 
 
 @pytest.mark.parametrize(
@@ -80,7 +82,10 @@ def there_and_back(client):
     assert admin.command("transitionToDedicatedConfigServer")["dbsToMove"] == ["mixed"]
     admin.command("movePrimary", "mixed", to="shard0")
     admin.command("balancerStart")
-    wait_until(lambda: admin.command("transitionToDedicatedConfigServer")["state"] == "completed")
+    wait_until(
+        lambda: admin.command("transitionToDedicatedConfigServer")["state"] == "completed",
+        strict=True,
+    )
     assert list(things.find().sort("_id")) == rows
     assert client.mixed.plain.find_one() == {"_id": 1}
 

@@ -3,26 +3,10 @@
 from __future__ import annotations
 
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-import pytest
-from pymongo.errors import OperationFailure
-
-
-def wait_until(holds, seconds=60):
-    end = time.monotonic() + seconds
-    while not (found := holds()):
-        assert time.monotonic() < end
-        time.sleep(0.02)
-    return found
-
-
-def code_of(call, *arguments, **options):
-    with pytest.raises(OperationFailure) as caught:
-        call(*arguments, **options)
-    return caught.value.code
+from support.waiting import wait_until
 
 
 @contextmanager
@@ -53,7 +37,7 @@ def written(collection, count=1500, *, many=False):
 
         def some_more():
             before = len(turns)
-            wait_until(lambda: len(turns) > before + 3 or writing.done())
+            wait_until(lambda: len(turns) > before + 3 or writing.done(), strict=True)
 
         try:
             some_more()

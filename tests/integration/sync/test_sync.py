@@ -19,10 +19,10 @@ from bson import Binary, Int64, MaxKey, MinKey, ObjectId, Timestamp
 from pymongo import MongoClient
 from pymongo.errors import DuplicateKeyError, PyMongoError
 
-from integration.sharding.writers import wait_until
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from support.other_engines import other_engine
 from support.replication_kit import free_ports
+from support.waiting import wait_until
 
 DOCUMENTS = 3000
 WAIT_SECONDS = 60
@@ -70,7 +70,7 @@ class Sync:
         return str(json.loads(out)["phase"]) if code == 0 else out
 
     def wait_until_all_is_copied(self) -> None:
-        wait_until(lambda: self.phase() == "following")
+        wait_until(lambda: self.phase() == "following", strict=True)
 
 
 @contextmanager
@@ -132,7 +132,7 @@ def test_a_replica_set_moves_to_a_cluster_and_back(tmp_path: Path) -> None:
         fill(old)
         with writers(old):
             first = sync.start("--from", source.uri, "--to", target.uri)
-            wait_until(lambda: sync.phase() in {"copying", "following"})
+            wait_until(lambda: sync.phase() in {"copying", "following"}, strict=True)
             first.kill()
             first.communicate()
             second = sync.start("resume")
@@ -152,7 +152,7 @@ def test_a_replica_set_moves_to_a_cluster_and_back(tmp_path: Path) -> None:
             old.shop.items.insert_one({})
         new.shop.items.insert_one({"_id": "later"})  # written after the switch
         back = sync.start("--reverse")
-        wait_until(lambda: old.shop.items.find_one({"_id": "later"}) is not None)
+        wait_until(lambda: old.shop.items.find_one({"_id": "later"}) is not None, strict=True)
         assert sync.run("commit", "--writesStopped")[0] == 0
         assert back.wait(WAIT_SECONDS) == 0
         back.communicate()
@@ -195,7 +195,9 @@ def test_what_cannot_be_done_is_said(tmp_path: Path, arguments: tuple[str, ...],
 def following(sync, *arguments):
     with sync.start(*arguments) as process:
         try:
-            wait_until(lambda: process.poll() is not None or sync.phase() == "following")
+            wait_until(
+                lambda: process.poll() is not None or sync.phase() == "following", strict=True
+            )
             yield
         finally:
             process.kill()
@@ -300,7 +302,7 @@ def test_every_pair_under_writes_and_kills(tmp_path, source, target):
             asked.append("--withoutRefused")
         with writers(old):
             with sync.start(*asked) as first:
-                wait_until((sync.folder / "job.json").exists)
+                wait_until((sync.folder / "job.json").exists, strict=True)
                 first.kill()
             with following(sync, "resume"):
                 crash_old()

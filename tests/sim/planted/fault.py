@@ -13,8 +13,8 @@ class Fault:
         name: Says what is broken.
         patches: `(module, old text, new text)`; the old text occurs once.
         finders: Who looks for it.
-        script: The script of tests/unit/raft/scripts that shows it, if one does; for the finder `test`
-            a test, as `module:function`, with its argument behind another colon.
+        script: The script of tests/unit/raft/scripts that detects it, if any. For the finder
+            `test`, a test as `module:function` or `module:function:argument`.
 
     """
 

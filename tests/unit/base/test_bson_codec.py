@@ -52,7 +52,7 @@ def nested(levels: int, kind: int = 3, leaf: bytes = b"") -> bytes:
     return b"".join(reversed(opened)) + inner + b"\0" * (levels - 1)
 
 
-def code_of(raw: bytes) -> int:
+def decode_error_code(raw: bytes) -> int:
     with pytest.raises(MongoError) as caught:
         bson_codec.decode(raw)
     return caught.value.code
@@ -292,7 +292,7 @@ def test_iterate_agrees_with_decode(raw: bytes) -> None:
     ],
 )
 def test_malformed_bytes_are_refused(raw: bytes) -> None:
-    assert code_of(raw) == Code.INVALID_BSON
+    assert decode_error_code(raw) == Code.INVALID_BSON
     assert not _accepts_exact(raw)
 
 
@@ -340,7 +340,7 @@ def test_depth_is_limited(kind: int) -> None:
         bson_codec.decode(nested(levels, kind))
         exact_codec.decode(nested(levels, kind), NESTING_MESSAGE_MAX)
     for levels in (NESTING_MESSAGE_MAX + 1, 1000, 100_000):
-        assert code_of(nested(levels, kind)) == Code.OVERFLOW
+        assert decode_error_code(nested(levels, kind)) == Code.OVERFLOW
         with pytest.raises(MongoError) as caught:
             exact_codec.decode(nested(levels, kind), NESTING_MESSAGE_MAX)
         assert caught.value.code == Code.OVERFLOW
@@ -350,7 +350,7 @@ def test_deep_bytes_cannot_crash_a_small_stack() -> None:
     codes: list[int] = []
     before = threading.stack_size(256 * 1024)
     try:
-        thread = threading.Thread(target=lambda: codes.append(code_of(nested(100_000))))
+        thread = threading.Thread(target=lambda: codes.append(decode_error_code(nested(100_000))))
         thread.start()
     finally:
         threading.stack_size(before)

@@ -176,8 +176,9 @@ SET_CASES: list[Case] = [
         {"$set": {"$a": 1}},
         Fails(
             52,
-            "The dollar ($) prefixed field '$a' in '$a' is not allowed in the context of an update's "
-            "replacement document. Consider using an aggregation pipeline with $replaceWith.",
+            "The dollar ($) prefixed field '$a' in '$a' is not allowed in the context of an "
+            "update's replacement document. Consider using an aggregation pipeline with "
+            "$replaceWith.",
         ),
     ),
     case(SET, doc(), {"$set": {"$a.b": 1}}, Fails(52)),
@@ -476,8 +477,8 @@ RENAME_CASES: list[Case] = [
         {"$rename": {"a.0.b": "c"}},
         Fails(
             2,
-            "The source field cannot be an array element, 'a.0.b' in doc with _id: 1 has an array "
-            "field called 'a'",
+            "The source field cannot be an array element, 'a.0.b' in doc with _id: 1 has an "
+            "array field called 'a'",
         ),
     ),
     case(
@@ -486,8 +487,8 @@ RENAME_CASES: list[Case] = [
         {"$rename": {"b": "a.0"}},
         Fails(
             2,
-            "The destination field cannot be an array element, 'a.0' in doc with _id: 1 has an array "
-            "field called 'a'",
+            "The destination field cannot be an array element, 'a.0' in doc with _id: 1 has an "
+            "array field called 'a'",
         ),
     ),
     case(
@@ -496,8 +497,8 @@ RENAME_CASES: list[Case] = [
         {"$rename": {"b": "a.5"}},
         Fails(
             2,
-            "The destination field cannot be an array element, 'a.5' in doc with _id: 1 has an array "
-            "field called 'a'",
+            "The destination field cannot be an array element, 'a.5' in doc with _id: 1 has an "
+            "array field called 'a'",
         ),
     ),
     case(
@@ -646,8 +647,8 @@ BIT_CASES: list[Case] = [
         {"$bit": {"a": 5}},
         Fails(
             2,
-            "The $bit modifier is not compatible with a int. You must pass in an embedded document: "
-            "{$bit: {field: {and/or/xor: #}}",
+            "The $bit modifier is not compatible with a int. You must pass in an embedded "
+            "document: {$bit: {field: {and/or/xor: #}}",
         ),
     ),
 ]

@@ -6,7 +6,6 @@ import gc
 import json
 import os
 import re
-import time
 import weakref
 
 import pytest
@@ -17,6 +16,7 @@ from hypothesis import strategies as st
 from psdb_world import log_writer
 from psdb_world.log_lines import LINES_KEPT, STRING_BYTES_MAX
 from psdb_world.log_writer import Output, RealLog
+from support.waiting import wait_until
 
 
 class Clock:
@@ -47,13 +47,6 @@ def logger(output=None, **options):
 
 def attributes(log):
     return [json.loads(line).get("attr") for line in log.recent()]
-
-
-def until(condition):
-    end = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.002)
 
 
 def test_the_shape_of_a_line():
@@ -280,7 +273,7 @@ def test_lines_that_nobody_takes_are_dropped_and_counted(monkeypatch):
         text += os.read(reader, 1 << 20)
         return b'"id":7100009' in text
 
-    until(told)
+    wait_until(told, seconds=20, interval=0.002)
     lines = [json.loads(line) for line in text.splitlines()]
     kept = len(lines) - 1
     assert 0 < kept < 3000
