@@ -32,6 +32,9 @@ from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.settings import Settings, default_concern
 from psdb_shardsvr.change_streams.feed import Feed
+from psdb_shardsvr.commands.coordinated import retrieve_error
+from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.fast_path import commands as express
 from psdb_shardsvr.fast_path.base import MetadataEpoch
 from psdb_shardsvr.maintenance import status, ttl
@@ -41,16 +44,13 @@ from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.middleware import MemberSteps
 from psdb_shardsvr.pipelines import spill
-from psdb_shardsvr.replication import periodic_noops
+from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.sharding import config_servers, recovery
-from psdb_shardsvr.sharding.primary_only import retrieve_error
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History
-from psdb_shardsvr.writes.fsync_lock import FsyncLock
 from psdb_shardsvr.writes.validation import Validators
-from psdb_shardsvr.writes.write_timeout import waiting
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_store.records.collection import Collection

@@ -49,12 +49,12 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack, Run
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, default_concern
+from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.replication import replicated_writes
+from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
 from psdb_shardsvr.transactions.middleware import StatementSteps, require_primary
 from psdb_shardsvr.transactions.snapshot_reads import at_one_moment
 from psdb_shardsvr.transactions.waiting import decided, take_turn
-from psdb_shardsvr.write_concern import answer, on_one_member, with_failure
-from psdb_shardsvr.writes import replicated
-from psdb_shardsvr.writes.session_checkout import SessionCheckout
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
@@ -254,7 +254,7 @@ class MemberSteps:
         member = self._member
         replica_set = member.replica_set
         if replica_set is not None:
-            return lambda request: replicated.execute(member, replica_set, request, run)
+            return lambda request: replicated_writes.execute(member, replica_set, request, run)
 
         async def settled(request: Request) -> Reply:
             lone = member.engine.journal.writes_alone(request.connection.id)

@@ -18,7 +18,7 @@ from unittest import mock
 from psdb_raft.messages import Message, PreVote, PreVoteResponse, VoteResponse
 from psdb_raft.values import Role, RoleChange
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication.driver import Driver
+from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.transport import Transport
 from psdb_store.files.snapshot import Incoming
 from psdb_store.log.entry import LogEntry

@@ -16,7 +16,7 @@ from psdb_base.values import Document
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
 from psdb_configsvr.ddl import refine_key, shard_collection
-from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError, Kind, Phase, locked
+from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase, locked
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import CONFIG_ADDRESS, SimCluster
 from sim.script import play

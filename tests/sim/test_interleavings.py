@@ -18,7 +18,7 @@ from psdb_base.errors import MongoError
 from psdb_base.order import key
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
-from psdb_shardsvr.writes import replicated
+from psdb_shardsvr.replication import replicated_writes
 from psdb_store.engine import Engine
 from psdb_store.transactions.prepared import Prepared
 from sim.client import SimClient
@@ -188,7 +188,7 @@ def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> N
 
 
 def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.MonkeyPatch) -> None:
-    settle = replicated.settle
+    settle = replicated_writes.settle
 
     async def overtaken(member: Any, *arguments: Any) -> Document | None:
         failure = await settle(member, *arguments)
@@ -200,7 +200,7 @@ def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.M
         await asyncio.sleep(3)
         cut_off(trial, near, "shard0")
         with monkeypatch.context() as patch:
-            patch.setattr(replicated, "settle", overtaken)
+            patch.setattr(replicated_writes, "settle", overtaken)
             with pytest.raises(MongoError) as refused:
                 await Part(trial.direct(near)).commit()
         assert refused.value.code == 11602

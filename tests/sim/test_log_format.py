@@ -10,9 +10,10 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
+from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import commands, heartbeats
+from psdb_shardsvr.replication import heartbeats
 from psdb_store.log.segments import FORMAT
 from psdb_world.ports import World
 from sim.cluster import SimNode
@@ -41,7 +42,7 @@ class Set:
             return said
 
         monkeypatch.setattr(heartbeats, "describe", describe)
-        monkeypatch.setattr(commands, "describe", describe)
+        monkeypatch.setattr(replication, "describe", describe)
 
     def _node(self, name: str) -> SimNode:
         options: Document = {"replication": {"replSetName": "rs0"}}

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from psdb_shardsvr.sharding import outcomes
-from psdb_shardsvr.sharding.donor import MigrationSource
+from psdb_shardsvr.migration import outcomes
+from psdb_shardsvr.migration.donor import MigrationSource
+from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.sharding.ownership import ShardFilter
-from psdb_shardsvr.sharding.range_deletion import Readers
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from sim.ambushed_commits import AmbushedCommits
 from sim.linearizable import Undecided

@@ -12,8 +12,8 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
-from psdb_shardsvr.sharding import recipient
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.migration import recipient
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import SimCluster, SimNode
 from sim.replica_scenario import PORT
@@ -220,7 +220,7 @@ def test_a_recipient_that_was_not_told_the_end_asks_for_it(monkeypatch: pytest.M
         store.write(config, [], [(routing.OUTCOMES, row["_id"]) for row in rows])
 
     async def script(trial: Scripted) -> None:
-        monkeypatch.setattr("psdb_shardsvr.sharding.donor.tell_recipient", tell_nobody)
+        monkeypatch.setattr("psdb_shardsvr.migration.donor.tell_recipient", tell_nobody)
         client = trial.router_client().inner
         move: Document = {"moveChunk": f"{DB}.items", "find": {"k": 1}}
         before = trial.loop.time()

@@ -19,8 +19,8 @@ from psdb_base.values import Document
 from psdb_configsvr.balancer.policy import Move, Placement, plan
 from psdb_configsvr.catalog import chunks, store
 from psdb_configsvr.migration import coordinator
+from psdb_shardsvr.coordination.coordinator import locked
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.coordinator import locked
 
 ROUND_SECONDS: Final = 5.0
 BUSY_SECONDS: Final = 0.2

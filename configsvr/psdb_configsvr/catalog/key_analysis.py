@@ -13,7 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import store
-from psdb_configsvr.resharding.source import Source
+from psdb_configsvr.shards.source import Source
 from psdb_query.numeric import to_double
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace

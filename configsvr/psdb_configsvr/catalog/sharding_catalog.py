@@ -15,14 +15,13 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.namespaces import check_database_name
 from psdb_base.values import Document
-from psdb_configsvr.catalog import key_analysis, store
-from psdb_configsvr.foreign import engines
+from psdb_configsvr.catalog import engines, key_analysis, store
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.client_login import client_host
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.commands.coordinated import detached
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.primary_only import detached
 from psdb_wire.connectors import addresses, set_name
 
 CONFIG_SHARD: Final = "config"

@@ -9,11 +9,11 @@ from __future__ import annotations
 from psdb_base.errors import MongoError
 from psdb_configsvr.catalog import store
 from psdb_configsvr.catalog.zones import with_chunks
-from psdb_configsvr.ddl.participants import command_on
+from psdb_configsvr.shards.participants import command_on
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.sharding.primary_only import carry_out
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
 async def drop_collection(request: Request) -> Reply:

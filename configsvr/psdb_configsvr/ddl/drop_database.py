@@ -18,16 +18,22 @@ from typing import Any
 from bson.binary import Binary
 
 from psdb_base.values import Document
-from psdb_configsvr.catalog import routing, store
+from psdb_configsvr.catalog import engines, routing, store
 from psdb_configsvr.ddl.drop_collection import DROP
-from psdb_configsvr.ddl.participants import block, check_not_fenced, command_on, shard_row, unblock
-from psdb_configsvr.foreign import engines, leases
+from psdb_configsvr.foreign import leases
+from psdb_configsvr.shards.participants import (
+    block,
+    check_not_fenced,
+    command_on,
+    shard_row,
+    unblock,
+)
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.sharding.primary_only import carry_out
 
 
 async def drop_database(request: Request) -> Reply:

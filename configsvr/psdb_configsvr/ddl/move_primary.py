@@ -9,8 +9,9 @@ from __future__ import annotations
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
-from psdb_configsvr.catalog import chunks, routing, store
-from psdb_configsvr.ddl.participants import (
+from psdb_configsvr.catalog import chunks, engines, routing, store
+from psdb_configsvr.foreign.move import FOREIGN_MOVE
+from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
     check_there,
@@ -20,15 +21,13 @@ from psdb_configsvr.ddl.participants import (
     shard_row,
     unblock,
 )
-from psdb_configsvr.foreign import engines
-from psdb_configsvr.foreign.move import FOREIGN_MOVE
-from psdb_configsvr.resharding.source import Source
+from psdb_configsvr.shards.source import Source
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, locked
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase, locked
-from psdb_shardsvr.sharding.primary_only import carry_out
 
 
 async def move_primary(request: Request) -> Reply:

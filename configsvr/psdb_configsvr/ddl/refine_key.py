@@ -14,15 +14,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, routing, store, zones
-from psdb_configsvr.ddl import time_series
-from psdb_configsvr.ddl.key_indexes import usable_index
-from psdb_configsvr.ddl.participants import block, check_not_fenced, command_on, unblock
+from psdb_configsvr.shard_keys import time_series
+from psdb_configsvr.shard_keys.key_indexes import usable_index
+from psdb_configsvr.shards.participants import block, check_not_fenced, command_on, unblock
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.sharding.primary_only import carry_out
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
 async def refine(request: Request) -> Reply:

@@ -9,9 +9,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog import store
 from psdb_configsvr.catalog.chunks import Map, is_sharded
+from psdb_configsvr.catalog.engines import LOGINS
 from psdb_configsvr.catalog.sharding_catalog import CONFIG_SHARD
-from psdb_configsvr.ddl.participants import shard_row
-from psdb_configsvr.foreign.engines import LOGINS
+from psdb_configsvr.shards.participants import shard_row
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.member import Member

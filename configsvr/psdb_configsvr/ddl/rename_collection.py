@@ -11,13 +11,13 @@ from bson.binary import Binary
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, routing, store, zones
-from psdb_configsvr.ddl import participants
-from psdb_configsvr.resharding.source import Source
+from psdb_configsvr.shards import participants
+from psdb_configsvr.shards.source import Source
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.sharding.primary_only import carry_out
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
 async def rename(request: Request) -> Reply:

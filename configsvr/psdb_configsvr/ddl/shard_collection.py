@@ -14,9 +14,10 @@ from psdb_base.namespaces import check_database_name
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, routing, sharding_catalog, store, zones
-from psdb_configsvr.ddl import initial_chunks, time_series
-from psdb_configsvr.ddl.key_indexes import check_collation, index_for, usable_index
-from psdb_configsvr.ddl.participants import (
+from psdb_configsvr.resharding.commands import lay_out_anew
+from psdb_configsvr.shard_keys import initial_chunks, time_series
+from psdb_configsvr.shard_keys.key_indexes import check_collation, index_for, usable_index
+from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
     check_there,
@@ -25,15 +26,14 @@ from psdb_configsvr.ddl.participants import (
     shard_row,
     unblock,
 )
-from psdb_configsvr.resharding.commands import lay_out_anew
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError, Kind, Phase
-from psdb_shardsvr.sharding.primary_only import carry_out
 
 _INTERNAL: Final = ("admin", "config", "local")
 _RESHARDED_BY: Final = ("key", "numInitialChunks", "unique")

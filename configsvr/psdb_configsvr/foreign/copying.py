@@ -16,7 +16,7 @@ from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.sharding.coordinator import GivenUpError
+from psdb_shardsvr.coordination.coordinator import GivenUpError
 from psdb_wire.connectors import Peer
 
 _BATCH: Final = 500

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final
 from psdb_base import resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog import routing, store
-from psdb_configsvr.ddl import participants
-from psdb_configsvr.foreign import engines, leases
-from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError, Kind, Phase
+from psdb_configsvr.catalog import engines, routing, store
+from psdb_configsvr.foreign import leases
+from psdb_configsvr.shards import participants
+from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:

@@ -12,16 +12,16 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, routing, store
 from psdb_configsvr.catalog.zones import Zones
-from psdb_configsvr.ddl.participants import command_on, shard_row
+from psdb_configsvr.shards.participants import command_on, shard_row
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.commands.coordinated import detached
+from psdb_shardsvr.coordination.coordinator import locked
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.sharding.coordinator import locked
-from psdb_shardsvr.sharding.primary_only import detached
 
 _CHUNKS_MAX: Final = 10_000_000
 _RECOVERY_SECONDS: Final = 20.0

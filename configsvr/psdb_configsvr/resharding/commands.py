@@ -9,16 +9,16 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import check_pattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import store
-from psdb_configsvr.ddl import initial_chunks
-from psdb_configsvr.ddl.key_indexes import check_collation
-from psdb_configsvr.ddl.participants import receiving_shard
 from psdb_configsvr.resharding.coordinator import RESHARD
+from psdb_configsvr.shard_keys import initial_chunks
+from psdb_configsvr.shard_keys.key_indexes import check_collation
+from psdb_configsvr.shards.participants import receiving_shard
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Handler, Reply, Request
 from psdb_shardsvr.catalog.collections import member_of
-from psdb_shardsvr.sharding.coordinator import Coordinator
-from psdb_shardsvr.sharding.primary_only import carry_out
+from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.coordination.coordinator import Coordinator
 
 _NO_CHUNKS: Final = 4952602
 _ROWS: Final = {

@@ -25,14 +25,15 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.shard_versions import lineage
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, routing, store, zones
-from psdb_configsvr.ddl import participants, time_series
-from psdb_configsvr.ddl.initial_chunks import Part
-from psdb_configsvr.ddl.key_indexes import index_for, usable_index
 from psdb_configsvr.resharding import layout
-from psdb_configsvr.resharding.source import Source, ownership
 from psdb_configsvr.resharding.transfer import Transfer
+from psdb_configsvr.shard_keys import time_series
+from psdb_configsvr.shard_keys.initial_chunks import Part
+from psdb_configsvr.shard_keys.key_indexes import index_for, usable_index
+from psdb_configsvr.shards import participants
+from psdb_configsvr.shards.source import Source, ownership
+from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
 from psdb_shardsvr.resharding.recipient import temporary_ns
-from psdb_shardsvr.sharding.coordinator import Coordinator, GivenUpError, Kind, Phase
 
 _ATTEMPTS: Final = 100
 _FOLLOW_SECONDS: Final = 0.1

@@ -10,10 +10,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import zones
-from psdb_configsvr.ddl import initial_chunks
-from psdb_configsvr.ddl.initial_chunks import Part
-from psdb_configsvr.ddl.participants import command_on, receiving_shard
-from psdb_configsvr.resharding.source import Source
+from psdb_configsvr.shard_keys import initial_chunks
+from psdb_configsvr.shard_keys.initial_chunks import Part
+from psdb_configsvr.shards.participants import command_on, receiving_shard
+from psdb_configsvr.shards.source import Source
 from psdb_shardsvr.member import Member
 
 _CHUNKS_DEFAULT: Final = 90

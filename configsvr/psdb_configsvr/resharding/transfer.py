@@ -11,9 +11,9 @@ from bson.binary import Binary
 from bson.int64 import Int64
 
 from psdb_base.values import Document
-from psdb_configsvr.ddl.initial_chunks import Part
-from psdb_configsvr.ddl.participants import command_on, shard_row
-from psdb_configsvr.resharding.source import Source
+from psdb_configsvr.shard_keys.initial_chunks import Part
+from psdb_configsvr.shards.participants import command_on, shard_row
+from psdb_configsvr.shards.source import Source
 
 
 class Transfer:

@@ -15,9 +15,9 @@ from psdb_server.arguments.namespaces import (
 )
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.maintenance.profiler import PROFILE
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.writes.write_timeout import waiting
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
 

@@ -1,1 +1,1 @@
-"""The commands of a member, a file a family."""
+"""Command handlers of a member, grouped by subject. `table` lists them all."""

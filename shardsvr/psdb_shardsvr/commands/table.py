@@ -6,43 +6,34 @@ from typing import Final
 
 from psdb_server.commands.table import COMMON, NOT_YET
 from psdb_server.dispatch.command import CommandTable, make_table
-from psdb_shardsvr.commands import (
+from psdb_shardsvr.commands import transactions
+from psdb_shardsvr.commands.accounts import merge_accounts, roles, users
+from psdb_shardsvr.commands.cluster import replication, resharding, shard_identity, sharding
+from psdb_shardsvr.commands.ddl import collections, indexes
+from psdb_shardsvr.commands.diagnostics import db_hash, inspection, profile, stats
+from psdb_shardsvr.commands.maintenance import backup, fsync, oplog_note, rebuild, validate
+from psdb_shardsvr.commands.queries import (
     aggregate,
-    apply_ops,
-    backup,
-    bulk_write,
-    catalog,
-    cluster_parameters,
-    cluster_settings,
     count_distinct,
     cursor_commands,
-    db_hash,
-    delete,
     explain,
     find,
-    find_and_modify,
-    identity,
-    indexes,
-    insert,
-    inspection,
-    maintenance,
     map_reduce,
-    merge_accounts,
-    oplog_note,
-    plan_cache,
-    profile,
-    query_settings,
-    rebuild,
-    resharding,
-    roles,
-    sharding,
-    stats,
-    transactions,
-    update,
-    users,
-    validate,
 )
-from psdb_shardsvr.replication import commands as replication
+from psdb_shardsvr.commands.settings import (
+    cluster_parameters,
+    cluster_settings,
+    plan_cache,
+    query_settings,
+)
+from psdb_shardsvr.commands.writes import (
+    apply_ops,
+    bulk_write,
+    delete,
+    find_and_modify,
+    insert,
+    update,
+)
 
 _OF_ROUTERS: Final = frozenset({
     "abortMoveCollection", "abortReshardCollection", "abortUnshardCollection", "addShardToZone",
@@ -66,7 +57,7 @@ MEMBER_COMMANDS: Final[CommandTable] = make_table(
     oplog_note.COMMANDS,
     backup.COMMANDS,
     bulk_write.COMMANDS,
-    catalog.COMMANDS,
+    collections.COMMANDS,
     cluster_parameters.COMMANDS,
     cluster_settings.COMMANDS,
     count_distinct.COMMANDS,
@@ -76,11 +67,11 @@ MEMBER_COMMANDS: Final[CommandTable] = make_table(
     explain.COMMANDS,
     find.COMMANDS,
     find_and_modify.COMMANDS,
-    identity.COMMANDS,
+    shard_identity.COMMANDS,
     indexes.COMMANDS,
     inspection.COMMANDS,
     insert.COMMANDS,
-    maintenance.COMMANDS,
+    fsync.COMMANDS,
     map_reduce.COMMANDS,
     plan_cache.COMMANDS,
     profile.COMMANDS,

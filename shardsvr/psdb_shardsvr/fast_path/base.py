@@ -21,8 +21,8 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements, success
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.maintenance.usage import Usage
+from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.sharding.ownership import Ownership
-from psdb_shardsvr.writes import replicated
 from psdb_store.engine import Engine
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
@@ -227,7 +227,9 @@ class FastPathCommand:
                 await member.engine.committed(member.engine.log_end)
             else:
                 concern = known.generic.write_concern
-                failure = await replicated.settle(member, member.replica_set, concern, term, None)
+                failure = await replicated_writes.settle(
+                    member, member.replica_set, concern, term, None
+                )
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:

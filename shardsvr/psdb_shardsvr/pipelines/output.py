@@ -28,11 +28,11 @@ from psdb_shardsvr.catalog.collections import (
     ready,
 )
 from psdb_shardsvr.catalog.timeseries import check_measurement
-from psdb_shardsvr.outcomes import Outcomes
 from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents
+from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_store.indexes.index import IdIndex
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record

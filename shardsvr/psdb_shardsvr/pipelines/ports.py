@@ -28,7 +28,7 @@ from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_shardsvr.catalog.collections import not_on_view, not_the_views, resolve_view
-from psdb_shardsvr.commands.stats import storage_stats
+from psdb_shardsvr.commands.diagnostics.stats import storage_stats
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.geo_near import NearSource, geo_index, nearest_first
@@ -37,7 +37,7 @@ from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.metadata import record_meta, wanted_meta
-from psdb_shardsvr.replication.oplog import is_log
+from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection
@@ -469,7 +469,7 @@ def _local_sessions(ports: Ports, spec: Any, _db: str, _name: str | None) -> Bat
 
 
 def _plan_cache_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Batch:
-    from psdb_shardsvr.commands.plan_cache import describe_cache
+    from psdb_shardsvr.commands.settings.plan_cache import describe_cache
 
     assert name is not None
     if spec.get("allHosts") and ports.member.shard_name is None:
@@ -488,7 +488,7 @@ def _plan_cache_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Bat
 
 
 def _cluster_catalog(ports: Ports, spec: Any, database: str, _name: str | None) -> Batch:
-    from psdb_shardsvr.commands.catalog import describe_collection
+    from psdb_shardsvr.commands.ddl.collections import describe_collection
 
     engine = ports.member.engine
     unsharded: Document = {"tracked": False, "shards": []}
@@ -513,7 +513,7 @@ def _query_stats(_ports: Ports, _spec: Any, db: str, _name: str | None) -> Batch
 
 
 def _query_settings(ports: Ports, spec: Any, _db: str, _name: str | None) -> Batch:
-    from psdb_shardsvr.commands.query_settings import describe_settings
+    from psdb_shardsvr.commands.settings.query_settings import describe_settings
 
     debug = type(spec) is dict and bool(spec.get("showDebugQueryShape"))
     return describe_settings(ports.member.settings.query_settings(), debug=debug)

@@ -22,7 +22,7 @@ from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_query.stages.ports import Batch
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.replication.oplog_entries import documents_of
+from psdb_shardsvr.replication.oplog.entries import documents_of
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:

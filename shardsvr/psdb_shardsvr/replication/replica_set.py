@@ -19,10 +19,10 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_shardsvr.replication import identity, log_format, membership, states, stepdown
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
-from psdb_shardsvr.replication.driver import Driver
+from psdb_shardsvr.replication.consensus.driver import Driver
+from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
 from psdb_shardsvr.replication.heartbeats import Heartbeats, PeerView
-from psdb_shardsvr.replication.oplog import OPLOG, LocalCollections
-from psdb_shardsvr.replication.raft_config import raft_config, settings_of
+from psdb_shardsvr.replication.oplog.local_collections import OPLOG, LocalCollections
 from psdb_shardsvr.replication.snapshots import Snapshots
 from psdb_shardsvr.replication.states import not_primary, stepped_down
 from psdb_shardsvr.replication.transport import Transport

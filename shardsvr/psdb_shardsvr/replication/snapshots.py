@@ -17,7 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_raft.messages import InstallSnapshot, from_fields, to_fields
 from psdb_shardsvr.replication.config import ReplSetConfig
-from psdb_shardsvr.replication.raft_config import raft_config
+from psdb_shardsvr.replication.consensus.raft_config import raft_config
 from psdb_store.engine import Engine
 from psdb_store.failures import disk_failure
 from psdb_store.files import snapshot

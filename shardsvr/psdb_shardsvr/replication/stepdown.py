@@ -6,10 +6,10 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication.raft_config import TICK_SECONDS
+from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.replication.driver import Driver
+    from psdb_shardsvr.replication.consensus.driver import Driver
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 STOPPED_SECONDS: Final = 60

@@ -15,7 +15,7 @@ from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import is_number
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
-from psdb_shardsvr.write_concern import failure, unknown
+from psdb_shardsvr.replication.write_replies import failure, unknown
 
 Reached = Callable[[MemberConfig], bool]
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 from bson.binary import Binary
 
 from psdb_base.values import Document
-from psdb_shardsvr.sharding.coordinator import GivenUpError, locked
-from psdb_shardsvr.sharding.copies import Copies
-from psdb_shardsvr.sharding.recipient import make_collection
+from psdb_shardsvr.coordination.coordinator import GivenUpError, locked
+from psdb_shardsvr.migration.copies import Copies
+from psdb_shardsvr.migration.recipient import make_collection
 from psdb_store.records.collection import Collection
 
 if TYPE_CHECKING:

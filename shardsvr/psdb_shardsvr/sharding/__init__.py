@@ -1,1 +1,1 @@
-"""What makes a member a shard: ownership, versions, filtering, migration, range deletion."""
+"""A shard's metadata: chunk ownership, version checks, orphan filtering, critical sections."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

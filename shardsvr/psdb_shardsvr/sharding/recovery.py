@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from psdb_shardsvr.sharding import range_deletion
+from psdb_shardsvr.migration import range_deletion
 from psdb_shardsvr.transactions import two_phase_commit
 
 if TYPE_CHECKING:
@@ -18,8 +18,8 @@ def start(member: Member) -> None:
 
 def resume(member: Member) -> None:
     """Go on with what the primary before has begun; called before this one serves."""
-    from psdb_shardsvr.sharding.donor import MOVE_RANGE
-    from psdb_shardsvr.sharding.participant_block import BLOCK
+    from psdb_shardsvr.migration.donor import MOVE_RANGE
+    from psdb_shardsvr.migration.participant_block import BLOCK
 
     member.sharding.reset()
     member.sharding.service.resume((MOVE_RANGE, BLOCK))

@@ -14,22 +14,22 @@ from typing import TYPE_CHECKING, Any
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
+from psdb_shardsvr.commands.coordinated import PrimaryOnlyService
+from psdb_shardsvr.migration.database_recipient import Arrivals
+from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
-from psdb_shardsvr.sharding.database_recipient import Arrivals
 from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.ownership import Ownership
-from psdb_shardsvr.sharding.primary_only import PrimaryOnlyService
-from psdb_shardsvr.sharding.range_deletion import Readers
 from psdb_shardsvr.sharding.scope import Attempts
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_wire.connectors import Connectors, Peer
 
 if TYPE_CHECKING:
+    from psdb_shardsvr.coordination.coordinator import Coordinator
     from psdb_shardsvr.member import Member
+    from psdb_shardsvr.migration.recipient import Incoming
     from psdb_shardsvr.resharding.recipient import Successor
-    from psdb_shardsvr.sharding.coordinator import Coordinator
-    from psdb_shardsvr.sharding.recipient import Incoming
     from psdb_store.records.collection import Collection
     from psdb_store.write_unit import WriteUnit
 

@@ -17,10 +17,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import Ask, Run
+from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.waiting import decided, take_turn
-from psdb_shardsvr.writes.session_checkout import SessionCheckout
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member

@@ -24,8 +24,8 @@ from psdb_store.transactions.prepared import OUTCOME, Prepared
 from psdb_store.transactions.transaction import Transaction
 
 if TYPE_CHECKING:
+    from psdb_shardsvr.coordination.coordinator import Coordinator
     from psdb_shardsvr.member import Member
-    from psdb_shardsvr.sharding.coordinator import Coordinator
     from psdb_wire.connection import Connection
 
 LIFETIME: Final = "transactionLifetimeLimitSeconds"

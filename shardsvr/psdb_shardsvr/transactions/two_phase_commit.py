@@ -1,6 +1,6 @@
 """Two-phase commit: what the first shard that a transaction has written to sees to for all.
 
-The phases of its coordinator (`psdb_shardsvr.sharding.coordinator` says what holds for those):
+The phases of its coordinator (`psdb_shardsvr.coordination.coordinator` says what holds for those):
 
 - `prepare`: every participant puts its part into its log and votes with the time of that entry. A
   vote counts when that entry is committed. One that says no, or does not vote in time, decides:
@@ -30,8 +30,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.sharding.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.sharding.primary_only import retrieve_error
+from psdb_shardsvr.commands.coordinated import retrieve_error
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.writes.session_checkout import SessionCheckout
-from psdb_shardsvr.writes.write_timeout import waiting
+from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_store.transactions.write_intents import IntentConflictError
 
 if TYPE_CHECKING:

@@ -14,10 +14,10 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import check_uuid, collection_for_write, member_of
+from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, units
-from psdb_shardsvr.writes.write_timeout import waiting
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError

@@ -14,10 +14,8 @@ from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import collection_for_write, member_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.outcomes import Outcomes
-from psdb_shardsvr.sharding import key_change
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import documents, units
+from psdb_shardsvr.writes import documents, shard_key_change, units
 from psdb_shardsvr.writes.selections import (
     Selection,
     first_match,
@@ -27,6 +25,7 @@ from psdb_shardsvr.writes.selections import (
     still_writable,
     writable,
 )
+from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, worth_retrying
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection, Record
@@ -316,7 +315,7 @@ class _Updater:
         raw, new = documents.prepare_update(new)
         if raw == record.raw and self.update.kind == "operators":
             return old, old
-        leaves = key_change.takes_away(
+        leaves = shard_key_change.takes_away(
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )
         if self.validate:

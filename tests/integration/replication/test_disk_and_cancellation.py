@@ -17,7 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_raft.messages import InstallSnapshot, to_fields
 from psdb_raft.values import HardState, Install, Truncate
 from psdb_shardsvr.replication import snapshots
-from psdb_shardsvr.replication.driver import Driver
+from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_store.engine import Engine
 from psdb_store.files import snapshot
 from psdb_world.ports import World

@@ -10,8 +10,8 @@ from psdb_base.errors import Code
 from psdb_base.values import Document
 from psdb_raft.messages import Append
 from psdb_shardsvr.replication.config import MEMBER_IDS, ReplSetConfig
-from psdb_shardsvr.replication.driver import Driver
-from psdb_shardsvr.replication.raft_config import TICK_SECONDS, raft_config, with_configs
+from psdb_shardsvr.replication.consensus.driver import Driver
+from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS, raft_config, with_configs
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import open_engine, run

@@ -15,9 +15,10 @@ from psdb_base.values import Document
 from psdb_raft.values import Settings
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import driver, snapshots
 from psdb_shardsvr.replication import replica_set as replica_set_module
-from psdb_shardsvr.replication.raft_config import settings_of
+from psdb_shardsvr.replication import snapshots
+from psdb_shardsvr.replication.consensus import driver
+from psdb_shardsvr.replication.consensus.raft_config import settings_of
 from psdb_store.options import StoreOptions
 from psdb_wire.server import Server
 from psdb_world.real import real_world

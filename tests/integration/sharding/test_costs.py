@@ -17,7 +17,7 @@ from psdb.launch.cluster import LocalCluster
 from psdb_base import bson_codec
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import Write
-from psdb_shardsvr.sharding.recipient import note_session
+from psdb_shardsvr.migration.recipient import note_session
 from psdb_store.records import sessions
 from psdb_store.records.record import Record
 from psdb_world.real import real_world

@@ -12,7 +12,7 @@ from pymongo import MongoClient
 
 from psdb_base import bson_codec
 from psdb_base.session_id import SessionId
-from psdb_shardsvr.sharding.donor import MigrationSource
+from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_store.records.sessions import pack_statements
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.range_deletion import Readers
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_world.ports import World
 from support.simdisk import SimDisk

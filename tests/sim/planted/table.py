@@ -10,7 +10,7 @@ from __future__ import annotations
 from sim.planted import transactions
 from sim.planted.fault import Fault
 
-DRIVER = "psdb_shardsvr.replication.driver"
+DRIVER = "psdb_shardsvr.replication.consensus.driver"
 CANDIDATE, CORE, FOLLOWER = "psdb_raft.candidate", "psdb_raft.core", "psdb_raft.follower"
 LEADER, LOG, STATE, VALUES = (
     "psdb_raft.leader", "psdb_raft.log", "psdb_raft.state", "psdb_raft.values",
@@ -574,7 +574,7 @@ FAULTS: tuple[Fault, ...] = (
         "a write is answered before it is committed",
         (
             (
-                "psdb_shardsvr.writes.replicated",
+                "psdb_shardsvr.replication.replicated_writes",
                 "    if limit is None:\n        await member.engine.committed(index)\n",
                 "    if limit is None:\n",
             ),
@@ -590,7 +590,7 @@ FAULTS: tuple[Fault, ...] = (
                 "self.core.durable_to(self.engine.journal.end.index, self.storage",
             ),
             (
-                "psdb_shardsvr.replication.storage_queue",
+                "psdb_shardsvr.replication.consensus.storage_queue",
                 "        self._driver.engine.raft_log.receive(lines[order.skip :])\n",
                 (
                     "        self._driver.engine.raft_log.receive(lines[order.skip :])\n"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import bson
 
-from psdb_shardsvr.commands.rebuild import rebuild_indexes
-from psdb_shardsvr.commands.validate import conforms
+from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
+from psdb_shardsvr.commands.maintenance.validate import conforms
 from psdb_store.indexes.builds import check_index
 from support.planner_kit import Kit
 

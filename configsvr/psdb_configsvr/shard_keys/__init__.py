@@ -1,0 +1,1 @@
+"""Shard key validation and the initial chunk layout, shared by sharding and resharding."""

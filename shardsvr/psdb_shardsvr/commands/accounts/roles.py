@@ -1,0 +1,288 @@
+"""The commands about roles that people make: `createRole` and its kin."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.fields import Field
+from psdb_server.auth.accounts import Granted, Name, granted, names_in, role_rows
+from psdb_server.auth.builtin_roles import builtin_role, names_of
+from psdb_server.auth.resources import Privileges, merge
+from psdb_server.auth.restrictions import check_restrictions
+from psdb_server.auth.role_documents import describe, read_privileges
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.auth.store import ROLES, USERS, AccountStore
+from psdb_shardsvr.commands.accounts.users import asked_for, read_roles, store_of
+
+
+def _check_reach(role: Name, privileges: Privileges, roles: list[Name]) -> None:
+    """Raise 49 where a role of one database would give something of another."""
+    if role.db == "admin":
+        return
+    if any(db != role.db for db, _name in privileges):
+        raise MongoError(
+            Code.INVALID_ROLE_MODIFICATION,
+            f"Roles on the '{role.db}' database cannot be granted privileges that target other "
+            "databases or the cluster",
+        )
+    if any(other.db != role.db for other in roles):
+        raise MongoError(
+            Code.INVALID_ROLE_MODIFICATION,
+            f"Roles on the '{role.db}' database cannot be granted roles from other databases",
+        )
+
+
+def _check_circle(store: AccountStore, role: Name, roles: list[Name]) -> None:
+    """Raise 49 where a role would come to have itself."""
+    if role in roles:
+        raise MongoError(Code.INVALID_ROLE_MODIFICATION, f"Cannot grant role {role} to itself.")
+    if role in granted(roles, store.role).roles:
+        raise MongoError(
+            Code.INVALID_ROLE_MODIFICATION,
+            f"Granting roles to {role} would introduce a cycle in the role graph",
+        )
+
+
+def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Document:
+    """Return the document of a role that may be changed."""
+    if builtin_role(*role) is not None:
+        if update:
+            raise MongoError(Code.ROLE_NOT_FOUND, f"Role {role} not found")
+        raise MongoError(Code.BAD_VALUE, f"{role} is a built-in role and cannot be modified")
+    document = store.role(role)
+    if document is None:
+        raise MongoError(Code.ROLE_NOT_FOUND, f"Could not find role: {role}")
+    return document
+
+
+async def create_role(request: Request) -> Reply:
+    """Make a role."""
+    args, store, role = request.args, store_of(request), Name(request.db, request.target)
+    if not role.name:
+        raise MongoError(Code.BAD_VALUE, "Role name must be non-empty")
+    if request.db in ("local", "$external"):
+        raise MongoError(Code.BAD_VALUE, f"Cannot create roles in the {request.db} database")
+    if builtin_role(*role) is not None:
+        raise MongoError(
+            Code.BAD_VALUE, "Cannot create roles with the same name as a built-in role"
+        )
+    privileges = read_privileges(args["privileges"])
+    restrictions = check_restrictions(args.get("authenticationRestrictions"))
+    collection = await store.ready(ROLES)
+    roles = read_roles(request, args["roles"], store)
+    _check_reach(role, privileges, roles)
+    if store.role(role) is not None:
+        raise MongoError(51002, f'Role "{role}" already exists')
+    document: Document = {
+        "_id": role.identifier,
+        "role": role.name,
+        "db": role.db,
+        "privileges": describe(privileges),
+        "roles": role_rows(roles),
+    }
+    if restrictions:
+        document["authenticationRestrictions"] = restrictions
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+async def update_role(request: Request) -> Reply:
+    """Change a role; what is not named stays as it is."""
+    args, store, role = request.args, store_of(request), Name(request.db, request.target)
+    if not {"privileges", "roles", "authenticationRestrictions"} & set(args):
+        raise MongoError(Code.BAD_VALUE, "Must specify at least one field to update in updateRole")
+    collection = await store.ready(ROLES)
+    document = _existing(store, role, update=True)
+    if "privileges" in args:
+        privileges = read_privileges(args["privileges"])
+        _check_reach(role, privileges, [])
+        document["privileges"] = describe(privileges)
+    if "roles" in args:
+        roles = read_roles(request, args["roles"], store)
+        _check_reach(role, {}, roles)
+        _check_circle(store, role, roles)
+        document["roles"] = role_rows(roles)
+    if "authenticationRestrictions" in args:
+        document["authenticationRestrictions"] = check_restrictions(
+            args["authenticationRestrictions"]
+        )
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+async def change_roles(request: Request) -> Reply:
+    """Grant roles to a role, or take them back."""
+    store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
+    if not request.args["roles"]:
+        raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "roles" array')
+    collection = await store.ready(ROLES)
+    document = _existing(store, role)
+    changed = read_roles(request, request.args["roles"], store)
+    kept = [one for one in names_in(document) if one not in changed]
+    if kind == "grantRolesToRole":
+        _check_reach(role, {}, changed)
+        _check_circle(store, role, changed)
+        kept += changed
+    document["roles"] = role_rows(kept)
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+async def change_privileges(request: Request) -> Reply:
+    """Grant privileges to a role, or take them back."""
+    store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
+    if not request.args["privileges"]:
+        raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "privileges" array')
+    changed = read_privileges(request.args["privileges"])
+    collection = await store.ready(ROLES)
+    document = _existing(store, role)
+    own = read_privileges(document["privileges"]) if document["privileges"] else {}
+    if kind == "grantPrivilegesToRole":
+        _check_reach(role, changed, [])
+        own = merge((own, changed))
+    else:
+        left = {one: own[one] - changed.get(one, frozenset()) for one in own}
+        own = {one: actions for one, actions in left.items() if actions}
+    document["privileges"] = describe(own)
+    with store.unit() as unit:
+        unit.put(collection, document)
+    return {}
+
+
+async def drop_role(request: Request) -> Reply:
+    """Remove a role, from those who have it as well."""
+    store, role = store_of(request), Name(request.db, request.target)
+    _existing(store, role)
+    await _remove(store, [role])
+    return {}
+
+
+async def drop_all_roles(request: Request) -> Reply:
+    """Remove the roles of a database that people have made."""
+    store = store_of(request)
+    gone = [Name(one["db"], one["role"]) for one in store.all(ROLES, request.db)]
+    await _remove(store, gone)
+    return {"n": len(gone)}
+
+
+async def _remove(store: AccountStore, gone: list[Name]) -> None:
+    """Remove roles in one piece with all mentions of them."""
+    collections = {kind: await store.ready(kind) for kind in (USERS, ROLES)}
+    with store.unit() as unit:
+        for kind, collection in collections.items():
+            for document in store.all(kind):
+                names = names_in(document)
+                kept = [name for name in names if name not in gone]
+                if len(kept) < len(names):
+                    unit.put(collection, {**document, "roles": role_rows(kept)})
+        for role in gone:
+            unit.remove(collections[ROLES], role.identifier)
+
+
+# -- telling of roles --------------------------------------------------------------------------
+
+
+async def roles_info(request: Request) -> Reply:
+    """Tell of roles: one, several, all of a database."""
+    args, store = request.args, store_of(request)
+    names = asked_for(request, "role")
+    shows = args.get("showPrivileges")
+    if shows == "asUserFragment":
+        found = granted(names or (), store.role)
+        return {
+            "userFragment": {
+                "roles": role_rows(names or ()),
+                "inheritedRoles": role_rows(found.roles),
+                "inheritedPrivileges": describe(found.privileges),
+                "inheritedAuthenticationRestrictions": found.restrictions,
+            }
+        }
+    if names is None:
+        everywhere = type(request.target) is dict
+        made = store.all(ROLES, None if everywhere else request.db)
+        names = [Name(one["db"], one["role"]) for one in made]
+        if args.get("showBuiltinRoles"):
+            names += [Name(request.db, name) for name in names_of(request.db)]
+    rows = [_shown(store, name, args) for name in dict.fromkeys(names)]
+    return {"roles": [row for row in rows if row is not None]}
+
+
+def _shown(store: AccountStore, role: Name, args: Document) -> Document | None:
+    builtin = builtin_role(*role)
+    document: Document | None = (
+        store.role(role)
+        if builtin is None
+        else {
+            "role": role.name,
+            "db": role.db,
+            "isBuiltin": True,
+            "roles": [],
+            "privileges": describe(builtin),
+        }
+    )
+    if document is None:
+        return None
+    own: list[Any] = document.pop("privileges")
+    restrictions = document.pop("authenticationRestrictions", [])
+    found: Granted = granted(names_in(document), store.role)
+    row: Document = {
+        **document,
+        "isBuiltin": builtin is not None,
+        "inheritedRoles": role_rows(found.roles),
+    }
+    if args.get("showPrivileges"):
+        whole = merge((read_privileges(own) if own else {}, found.privileges))
+        row |= {"privileges": own, "inheritedPrivileges": describe(whole)}
+    if args.get("showAuthenticationRestrictions"):
+        row["authenticationRestrictions"] = restrictions
+        row["inheritedAuthenticationRestrictions"] = found.restrictions
+    return row
+
+
+def _row(name: str, run: Any, text: str, *fields: Field) -> Command:
+    return Command(name, run, fields, target="text", writes=True, write_concern=True, help=text)
+
+
+_ROLES: Final = Field("roles", "array", required=True)
+_PRIVILEGES: Final = Field("privileges", "objects", required=True)
+_RESTRICTIONS: Final = Field("authenticationRestrictions", "array")
+
+COMMANDS = (
+    _row("createRole", create_role, "Make a role.", _PRIVILEGES, _ROLES, _RESTRICTIONS),
+    Command(
+        "dropAllRolesFromDatabase",
+        drop_all_roles,
+        writes=True,
+        write_concern=True,
+        help="Remove the roles of a database.",
+    ),
+    _row("dropRole", drop_role, "Remove a role."),
+    _row("grantPrivilegesToRole", change_privileges, "Let a role do more.", _PRIVILEGES),
+    _row("grantRolesToRole", change_roles, "Give a role what others have.", _ROLES),
+    _row("revokePrivilegesFromRole", change_privileges, "Let a role do less.", _PRIVILEGES),
+    _row("revokeRolesFromRole", change_roles, "Take back what others have.", _ROLES),
+    Command(
+        "rolesInfo",
+        roles_info,
+        (
+            Field("showAuthenticationRestrictions", "safe bool"),
+            Field("showBuiltinRoles", "safe bool"),
+            Field("showPrivileges"),
+        ),
+        read_concern=True,
+        help="Tell of roles.",
+    ),
+    _row(
+        "updateRole",
+        update_role,
+        "Change a role.",
+        Field("privileges", "objects"),
+        Field("roles", "array"),
+        _RESTRICTIONS,
+    ),
+)

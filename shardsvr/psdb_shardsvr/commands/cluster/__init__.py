@@ -1,0 +1,1 @@
+"""Commands for replica sets, shards and resharding."""

@@ -1,0 +1,1 @@
+"""Commands that create, alter, list and drop collections and indexes."""

@@ -1,0 +1,461 @@
+"""Commands on collections and databases: create, drop, rename, collMod, list."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.binary import Binary
+from bson.int64 import Int64
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import NAMESPACE_BYTES_MAX
+from psdb_base.namespaces import check_database_name, check_new_namespace
+from psdb_base.values import Document
+from psdb_query.filters.plain import compile_plain
+from psdb_query.stages.touched import foreign_names
+from psdb_server.arguments.fields import CHECKS, Field, type_name
+from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
+from psdb_server.auth.authorization import may_see
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.replies import cursor_elements
+from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
+from psdb_shardsvr.catalog import timeseries
+from psdb_shardsvr.catalog.collections import (
+    VIEW_DEPTH_MAX,
+    check_database_case,
+    check_uuid,
+    create_collection,
+    dropped,
+    find_collection,
+    member_of,
+    name_of,
+)
+from psdb_shardsvr.catalog.option_fields import COLL_MOD, CREATE
+from psdb_shardsvr.commands.ddl import in_transactions
+from psdb_shardsvr.commands.ddl.collection_options import (
+    ASKED,
+    changed_options,
+    check_change,
+    check_validator,
+    checked_options,
+    notes,
+    same_options,
+)
+from psdb_shardsvr.commands.ddl.index_options import modify_index
+from psdb_shardsvr.maintenance.profiler import PROFILE
+from psdb_store.records.collection import Collection
+
+
+async def create(request: Request) -> Reply:
+    """Create a collection, a view or a time-series collection."""
+    member, name = member_of(request), name_of(request)
+    check_new_collection_name(request.db, name)
+    options = checked_options(request)
+    if request.op.snapshot is not None:
+        return in_transactions.create(request, options)
+    if "viewOn" in options:
+        options.setdefault("pipeline", [])
+        if member.engine.collection(request.db, name) is None:
+            _check_view(request, options)
+    while True:
+        existing = member.engine.collection(request.db, name)
+        if existing is not None:
+            if same_options(existing.options, options):
+                return notes(request.args)
+            raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {existing.ns} already exists.")
+        check_database_case(member, request.db)
+        try:
+            await create_collection(member, request.db, name, options)
+        except MongoError as error:
+            if error.code != Code.NAMESPACE_EXISTS:
+                raise
+        else:
+            return notes(request.args)
+
+
+def _check_view(request: Request, options: Document) -> None:
+    """Check a view's pipeline by compiling it, and refuse cycles."""
+    from psdb_query.pipeline_compiler import compile_pipeline
+
+    if not options["viewOn"]:
+        raise MongoError(Code.BAD_VALUE, "'viewOn' cannot be empty")
+    check_new_namespace(request.db, options["viewOn"])
+    pipeline = options.setdefault("pipeline", [])
+    member = member_of(request)
+    compile_pipeline(
+        pipeline,
+        member.context(scripts=True),
+        database=request.db,
+        collection=options["viewOn"],
+        place="view",
+    )
+    _check_reads(request, options, 1)
+    target = member.engine.collection(request.db, options["viewOn"])
+    while target is not None and target.is_view:
+        if _collation(target.options) != _collation(options):
+            raise MongoError(
+                Code.OPTION_NOT_SUPPORTED_ON_VIEW,
+                f"View {request.db}.{name_of(request)} has conflicting collation with view "
+                f"{target.ns}",
+            )
+        target = member.engine.collection(request.db, target.options["viewOn"])
+
+
+def _check_reads(request: Request, options: Document, depth: int) -> None:
+    """Raise 5 for a view that reads itself, through whatever others, and 165 for too many."""
+    if depth > VIEW_DEPTH_MAX:
+        raise MongoError(
+            Code.VIEW_DEPTH_LIMIT_EXCEEDED,
+            f"View depth limit exceeded; maximum depth is {VIEW_DEPTH_MAX}",
+        )
+    engine, own = member_of(request).engine, (request.db, name_of(request))
+    read = [(request.db, options["viewOn"]), *foreign_names(options["pipeline"], request.db)]
+    for db, name in dict.fromkeys(read):
+        if (db, name) == own:
+            raise MongoError(
+                Code.GRAPH_CONTAINS_CYCLE, f"View cycle detected: {request.db}.{request.target}"
+            )
+        found = engine.collection(db, name)
+        if found is not None and found.is_view and db == request.db:
+            _check_reads(request, {"pipeline": [], **found.options}, depth + 1)
+
+
+def _collation(options: Document) -> Document | None:
+    found: Document | None = options.get("collation")
+    return None if found is None or found.get("locale") == "simple" else found
+
+
+async def drop(request: Request) -> Reply:
+    """Drop a collection or view; one that is not there is no error."""
+    member = member_of(request)
+    collection = find_collection(request)
+    if collection is None:
+        return {}
+    if collection.name == PROFILE and member.profiler.level(request.db).level:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "turn off profiling before dropping system.profile collection"
+        )
+    reply: Document = {"ns": collection.ns}
+    if not collection.is_view:
+        reply["nIndexesWas"] = len(collection.indexes)
+    try:
+        await member.catalog(member.engine.drop_collection(collection), request.op)
+    except MongoError as error:
+        if error.code == Code.NAMESPACE_NOT_FOUND:
+            return {}  # others have dropped or renamed it meanwhile
+        raise
+    await member.cursors.fail(collection.ns, dropped(collection))
+    return reply
+
+
+async def drop_database(request: Request) -> Reply:
+    """Drop a database with all its collections."""
+    if request.target != 1:
+        raise MongoError(5255100, "Have to pass 1 as 'drop' parameter")
+    if request.db in ("admin", "config", "local"):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"Dropping the '{request.db}' database is prohibited."
+        )
+    member = member_of(request)
+    if request.db in member.engine.databases():
+        collections = member.engine.collections(request.db)
+        await member.catalog(member.engine.drop_database(request.db), request.op)
+        for collection in collections:
+            await member.cursors.fail(collection.ns, dropped(collection))
+        member.profiler.forget(request.db)
+    return {}
+
+
+def _split(ns: str, which: str) -> tuple[str, str]:
+    """Split a namespace of `renameCollection`; 73 for none, 20 for one that may not be renamed."""
+    db, dot, name = ns.partition(".")
+    if name.startswith("system."):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"renaming system collections, or to one, is not allowed: {ns}"
+        )
+    if not dot or not db or not name or "\0" in ns or name.startswith("."):
+        raise MongoError(Code.INVALID_NAMESPACE, f"Invalid {which} namespace: {ns}")
+    if "$" in ns:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"error with {which} namespace: Invalid namespace: {ns}"
+        )
+    if len(ns.encode("utf-8", "surrogatepass")) > NAMESPACE_BYTES_MAX:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"error with {which} namespace: Fully qualified namespace is too long. "
+            f"Namespace: {ns[:300]} Max: {NAMESPACE_BYTES_MAX}",
+        )
+    return db, name
+
+
+async def rename_collection(request: Request) -> Reply:
+    """Rename a collection, also into another database."""
+    member = member_of(request)
+    source_db, source_name = _split(request.target, "source")
+    to_db, to_name = _split(request.args["to"], "target")
+    check_new_collection_name(to_db, to_name)
+    await member.sharding.versions.admit_renaming(request, request.target, request.args["to"])
+    if member.engine.collection(source_db, source_name) is None:
+        check_database_name(source_db)  # one that is there may have any name
+    check_uuid(request, source_db, source_name)
+    drop_target = request.args.get("dropTarget", False)
+    if type(drop_target) is not bool:
+        check_uuid(request, to_db, to_name, drop_target)
+        drop_target = True
+    collection = member.engine.collection(source_db, source_name)
+    if collection is None:
+        raise MongoError(
+            Code.NAMESPACE_NOT_FOUND, f"Source collection {source_db}.{source_name} does not exist"
+        )
+    if collection.is_view:
+        raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}")
+    by_out = collection.name.startswith(OUT_PREFIX)
+    if collection.is_timeseries and not by_out:
+        raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}")
+    if (source_db, source_name) == (to_db, to_name):
+        raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
+    target = member.engine.collection(to_db, to_name)
+    in_the_way = target is not None and (
+        target.is_view or (target.is_timeseries and not by_out) or not drop_target
+    )
+    if in_the_way:
+        raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
+    check_database_case(member, to_db)
+    change = member.engine.rename_collection(collection, to_db, to_name, drop_target=drop_target)
+    await member.catalog(change, request.op)
+    source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
+    await member.cursors.fail(
+        source,
+        MongoError(
+            Code.QUERY_PLAN_KILLED,
+            f"collection renamed from '{source}' to '{request.args['to']}'. UUID {uuid}",
+        ),
+    )
+    if target is not None:
+        await member.cursors.fail(target.ns, dropped(target))
+    return {}
+
+
+async def coll_mod(request: Request) -> Reply:
+    """Change a collection's options, a view's definition or an index's options."""
+    args, member = request.args, member_of(request)
+    if (request.db, request.target) == ("local", "oplog.rs") and (
+        "cappedSize" in args or "cappedMax" in args
+    ):
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            "Cannot resize the oplog using this command. Use the 'replSetResizeOplog' command "
+            "instead.",
+        )
+    collection = find_collection(request)
+    if collection is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, "ns does not exist")
+    check_change(request, collection)
+    check_validator(request)
+    if args.get("dryRun") and not args.get("index", {}).get("unique"):
+        raise MongoError(Code.INVALID_OPTIONS, "dry run mode requires an valid index modification.")
+    reply: Document = {}
+    if "index" in args:
+        reply |= await modify_index(request, collection, args["index"])
+        if args.get("dryRun"):
+            return reply
+    asked: Document = {name: args[name] for name in ASKED if name in args}
+    if "index" in args and not asked:
+        return reply
+    while True:
+        options = changed_options(request, collection)
+        if "viewOn" in options:
+            _check_view(request, options)
+        changed = member.engine.set_options(collection, options, asked)
+        if await member.catalog(changed, request.op):
+            return reply
+
+
+def describe_collection(collection: Collection, *, name_only: bool) -> Document:
+    """Return a collection's row of `listCollections`."""
+    kind = "timeseries" if collection.is_timeseries else "collection"
+    row: Document = {"name": collection.name, "type": "view" if collection.is_view else kind}
+    if name_only:
+        return row
+    row["options"] = {key: value for key, value in collection.options.items() if key != "uuid"}
+    row["info"] = {"readOnly": collection.is_view}
+    if not collection.is_view and not collection.is_timeseries:
+        row["info"]["uuid"] = collection.uuid
+        id_index = collection.indexes.get("_id_")
+        if id_index is not None and not collection.is_clustered:
+            row["idIndex"] = id_index.spec
+    return row
+
+
+async def list_collections(request: Request) -> Reply:
+    """List a database's collections, filtered."""
+    args, member = request.args, member_of(request)
+    chosen = compile_plain(args.get("filter", {}), member.context())
+    env = member.env()
+    env.pop("CLUSTER_TIME", None)  # as in MongoDB
+    found = member.engine.collections(request.db)
+    name_only = bool(args.get("nameOnly"))
+    rows = [
+        describe_collection(collection, name_only=name_only)
+        for collection in sorted(found, key=lambda c: c.name)
+    ]
+    rows += [timeseries.describe(collection) for collection in found if collection.is_timeseries]
+    if any(collection.is_view or collection.is_timeseries for collection in found):
+        rows.append(
+            {
+                "name": "system.views",
+                "type": "collection",
+                "options": {},
+                "info": {"readOnly": False},
+            }
+        )
+    if name_only:
+        rows = [{"name": row["name"], "type": row["type"]} for row in rows]
+    rows = [row for row in rows if chosen.matches(row, env)]
+    return await cursor_reply(request, f"{request.db}.$cmd.listCollections", rows)
+
+
+async def cursor_reply(request: Request, ns: str, rows: list[Document]) -> RawReply:
+    """Answer with a cursor over rows that are known already."""
+    size = batch_size_of(request.args.get("cursor", {}))
+    raws = [bson_codec.encode(row) for row in rows]
+    source = BatchSource(_once(raws))
+    cursor = Cursor(0, ns, source, request.generic.lsid)
+    batch = await cursor.batch(request.op, size) if size else []
+    if size and (cursor.exhausted or len(batch) == len(raws)):
+        return RawReply(cursor_elements(0, ns, batch, b"firstBatch"))
+    opened = request.node.cursors.register(ns, source, request.generic.lsid)
+    opened.pending = cursor.pending
+    return RawReply(cursor_elements(opened.id, ns, batch, b"firstBatch"))
+
+
+async def _once(raws: list[bytes]) -> Any:
+    if raws:
+        yield raws
+
+
+async def list_databases(request: Request) -> Reply:
+    """List databases with sizes."""
+    args, member = request.args, member_of(request)
+    chosen = compile_plain(args.get("filter", {}), member.context())
+    env = member.env()
+    env.pop("CLUSTER_TIME", None)  # as in MongoDB
+    rows: list[Document] = []
+    names = set(member.engine.databases())
+    if member.replica_set is not None:
+        names.add("local")  # with the oplog, which is made when somebody reads it
+    for name in sorted(names):
+        collections = member.engine.collections(name)
+        size = sum(collection.storage_size_bytes for collection in collections)
+        empty = name != "local" and not any(collection.count for collection in collections)
+        row: Document = {"name": name}
+        if not args.get("nameOnly"):
+            row |= {"sizeOnDisk": Int64(size), "empty": empty}
+        if chosen.matches(row, env) and may_see(request, name):
+            rows.append(row)
+    if args.get("nameOnly"):
+        return {"databases": rows}
+    total = sum(row["sizeOnDisk"] for row in rows)
+    return {"databases": rows, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20)}
+
+
+def _flag_or_uuid(value: Any, path: str) -> Any:
+    """Take yes or no, or the id of the collection that may go."""
+    if type(value) is bool:
+        return value
+    if type(value) is Binary:
+        if value.subtype != 4:
+            raise MongoError(
+                Code.INVALID_UUID, "uuid must be a 16-byte binary field with UUID (4) subtype"
+            )
+        return CHECKS["uuid"](value, path)
+    raise MongoError(
+        Code.TYPE_MISMATCH,
+        f"BSON field '{path}' is the wrong type '{type_name(value)}', expected types '[bool, "
+        "binData]'",
+    )
+
+
+_LIST_FIELDS: Final = (
+    Field("filter", "object"),
+    Field("cursor", "object"),
+    Field("nameOnly", "bool"),
+    Field("authorizedCollections", "bool"),
+    Field("includePendingDrops", "safe bool"),
+)
+
+COMMANDS = (
+    Command(
+        "collMod",
+        coll_mod,
+        COLL_MOD,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Change options of a collection.",
+    ),
+    Command(
+        "create",
+        create,
+        CREATE,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Create a collection or a view.",
+    ),
+    Command(
+        "drop",
+        drop,
+        (Field("collectionUUID", "uuid"),),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Drop a collection.",
+    ),
+    Command(
+        "dropDatabase",
+        drop_database,
+        target="int",
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Drop a database.",
+    ),
+    Command(
+        "listCollections",
+        list_collections,
+        _LIST_FIELDS,
+        api_v1=True,
+        secondary_ok=False,
+        help="List a database's collections.",
+    ),
+    Command(
+        "listDatabases",
+        list_databases,
+        (
+            Field("filter", "object"),
+            Field("nameOnly", "safe bool"),
+            Field("authorizedDatabases", "bool"),
+        ),
+        admin_only=True,
+        api_v1=True,
+        secondary_ok=False,
+        help="List databases.",
+    ),
+    Command(
+        "renameCollection",
+        rename_collection,
+        (
+            Field("to", "string", required=True),
+            Field("dropTarget", _flag_or_uuid, takes_null=True),
+            Field("stayTemp", "bool"),
+            Field("collectionUUID", "uuid"),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Rename a collection.",
+    ),
+)

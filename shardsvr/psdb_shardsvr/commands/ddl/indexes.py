@@ -1,0 +1,386 @@
+"""`createIndexes`, `dropIndexes`, `listIndexes`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import text_of
+from psdb_query.numeric import clamp_to_long, to_double
+from psdb_server.arguments.fields import Field, is_number, type_name
+from psdb_server.arguments.numbers import is_nan
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog import timeseries
+from psdb_shardsvr.catalog.collections import (
+    collection_for_write,
+    existing_collection,
+    find_collection,
+    member_of,
+    name_of,
+)
+from psdb_shardsvr.commands.ddl import in_transactions
+from psdb_shardsvr.commands.ddl.collection_options import other_clustered_index
+from psdb_shardsvr.commands.ddl.collections import cursor_reply
+from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_shardsvr.maintenance.profiler import PROFILE
+from psdb_shardsvr.member import Member
+from psdb_store.indexes import specifications
+from psdb_store.indexes.kinds import compile_partial
+from psdb_store.records.collection import Collection, Index
+
+
+def _check_inherited(collection: Collection, specs: list[Document]) -> None:
+    """Refuse to take the collection's collation over for kinds of indexes that have none.
+
+    Such an index is made with `{locale: "simple"}`, as MongoDB's manual says.
+    """
+    inherited = collection.options.get("collation", {})
+    if inherited.get("locale", "simple") == "simple":
+        return
+    for spec in specs:
+        kind = specifications.index_kind(spec["key"])
+        if kind in ("2d", "text") and "collation" not in spec:
+            raise MongoError(
+                Code.CANNOT_CREATE_INDEX,
+                f"Index type '{kind}' does not support collation: {text_of(inherited)}",
+            )
+
+
+async def create_indexes(request: Request) -> Reply:
+    """Create indexes; those that exist already are skipped."""
+    member, name = member_of(request), name_of(request)
+    specs = request.args["indexes"]
+    if (request.db, name) == ("config", "transactions"):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "not allowed to create index on config.transactions"
+        )
+    if not specs:
+        raise MongoError(Code.BAD_VALUE, "Must specify at least one index to create")
+    if request.args.get("commitQuorum") is not None:
+        check_quorum(member, request.args["commitQuorum"])
+    ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
+    for spec in specs:  # before there is a collection
+        checked = specifications.check(spec, ignore_unknown=ignore_unknown)
+        if request.generic.api_strict and specifications.index_kind(checked["key"]) == "text":
+            raise MongoError(
+                Code.API_STRICT_ERROR, "text indexes cannot be created with apiStrict: true"
+            )
+        if "partialFilterExpression" in checked:
+            compile_partial(checked)
+    _check_clustered(member.engine.collection(request.db, name), specs)
+    if request.op.snapshot is not None:
+        return in_transactions.create_indexes(request, specs)
+    while True:
+        existed = member.engine.collection(request.db, name) is not None
+        collection = await collection_for_write(member, request.db, name)
+        try:
+            return await _create_in(request, collection, existed=existed)
+        except MongoError as error:
+            # What was dropped or renamed before there was anything to build on is made anew.
+            gone = collection.dropped or collection.name != name
+            if not gone or (error.code != Code.NAMESPACE_NOT_FOUND and collection.next_rid > 1):
+                raise
+
+
+def _check_clustered(collection: Collection | None, specs: list[Document]) -> None:
+    """Refuse an index that says `clustered`: a collection is so from its beginning, or never."""
+    if not any(spec.get("clustered") for spec in specs):
+        return
+    if collection is None:
+        raise MongoError(
+            6100900, "Cannot implicitly create a new collection with createIndex 'clustered' option"
+        )
+    if collection.is_timeseries:
+        for spec in specs:
+            timeseries.check_index(collection, spec)
+    own = collection.options.get("clusteredIndex", {}).get("key")
+    if any(spec.get("clustered") and spec["key"] != own for spec in specs):
+        raise other_clustered_index()
+
+
+async def _create_in(request: Request, collection: Collection, *, existed: bool) -> Reply:
+    member, specs = member_of(request), request.args["indexes"]
+    ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
+    known = frozenset(collection.indexes)
+    _check_inherited(collection, specs)
+    checked = [
+        specifications.check(
+            spec, collection.options.get("collation"), ignore_unknown=ignore_unknown
+        )
+        for spec in specs
+    ]
+    if collection.is_timeseries:
+        for spec in checked:
+            timeseries.check_index(collection, spec)
+    _check_together(collection, checked)
+    made: list[Index] = []
+    try:
+        for number, spec in enumerate(checked, 1):
+            if spec in checked[: number - 1]:
+                continue
+            note = _progress(request, number, len(checked))
+            build = member.engine.create_index(collection, spec, note, waiting)
+            made.append(await member.catalog(build, request.op, works=True))
+    except MongoError:
+        for index in made:  # a command builds all of its indexes or none
+            await member.catalog(member.engine.rollback_index(collection, index))
+        raise
+    hidden = int(collection.is_clustered)  # the clustered one is no index beside the documents
+    reply: Document = {
+        "numIndexesBefore": len(known) - hidden,
+        "numIndexesAfter": len(collection.indexes) - hidden,
+        "createdCollectionAutomatically": not existed,
+    }
+    if reply["numIndexesAfter"] == reply["numIndexesBefore"]:
+        del reply["createdCollectionAutomatically"]
+        reply["note"] = "all indexes already exist"
+    elif "commitQuorum" in request.args:
+        reply["commitQuorum"] = request.args["commitQuorum"]
+    return reply
+
+
+_QUORUM_MAX: Final = 50
+
+
+def check_quorum(member: Member, quorum: Any) -> None:
+    """Check `commitQuorum`: no more members than the set has may be asked for."""
+    config = None if member.replica_set is None else member.replica_set.config
+    voters = 1 if config is None else sum(one.votes for one in config.members)
+    if type(quorum) is str:
+        if quorum not in ("majority", "votingMembers"):
+            raise MongoError(
+                Code.UNKNOWN_REPL_WRITE_CONCERN,
+                f"No write concern mode named '{quorum}' found in replica set configuration",
+            )
+    elif not is_number(quorum):
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            f"BSON field 'createIndexes.commitQuorum' is the wrong type '{type_name(quorum)}', "
+            "expected types '[int, long, double, string, decimal']",
+        )
+    elif is_nan(quorum) or not 0 <= clamp_to_long(quorum) <= voters:
+        if is_nan(quorum) or not 0 <= clamp_to_long(quorum) <= _QUORUM_MAX:
+            raise MongoError(
+                Code.FAILED_TO_PARSE,
+                f"commitQuorum has to be a non-negative number and not greater than {_QUORUM_MAX}",
+            )
+        raise MongoError(
+            Code.UNSATISFIABLE_COMMIT_QUORUM,
+            f"Commit quorum cannot be satisfied by the replica set: {text_of(quorum)}",
+        )
+
+
+def _check_together(collection: Collection, checked: list[Document]) -> None:
+    """Check the specifications against the indexes there are, and each other, before any is built.
+
+    What is there already, or stands twice in the command, is left for the builds to find.
+    """
+    present = [index.spec for index in collection.indexes.values()]
+    for spec in checked:
+        if specifications.same_or_conflict(present, spec) is None:
+            present.append(spec)
+
+
+def _progress(request: Request, number: int, count: int) -> Callable[[int, int], None]:
+    """Show a build in `currentOp`, and let it be killed and timed out."""
+
+    def note(done: int, total: int) -> None:
+        percent = 100 * done // max(total, 1)
+        which = f" ({number} of {count})" if count > 1 else ""
+        request.op.progress = {
+            "msg": f"Index Build: scanning collection{which} Index Build: scanning collection: "
+            f"{done}/{total} {percent}%",
+            "done": done,
+            "total": total,
+        }
+        request.op.check()
+
+    return note
+
+
+async def drop_indexes(request: Request) -> Reply:
+    """Drop indexes by name, names, key pattern, or all but `_id_` (`*`)."""
+    member = member_of(request)
+    collection = find_collection(request)
+    if collection is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns not found {request.op.ns}")
+    collection = existing_collection(request)
+    was = len(collection.indexes) + len(collection.building) - int(collection.is_clustered)
+    target = request.args["index"]
+    if target == ["*"]:
+        target = "*"
+    reply: Document = {"nIndexesWas": was}
+    if target == "*":
+        names = [index.name for index in _known(collection) if index.name != "_id_"]
+        reply["msg"] = "non-_id indexes dropped for collection"
+    else:
+        names = []
+        for item in _as_list(target):
+            if collection.is_clustered and _is_clustered_index(collection, item):
+                raise MongoError(_CLUSTERED, "It is illegal to drop the clusteredIndex")
+            names.append(_find(collection, item).name)
+    for name in names:
+        if name == "_id_":
+            raise MongoError(Code.INVALID_OPTIONS, "cannot drop _id index")
+    for name in names:
+        # The end of a build may have taken others of its command along.
+        if name in collection.indexes or name in collection.building:
+            try:
+                await member.catalog(member.engine.drop_index(collection, name), request.op)
+            except MongoError as error:
+                if target != "*" or error.code != Code.INDEX_NOT_FOUND:
+                    raise
+    return reply
+
+
+_CLUSTERED: Final = 5979800
+
+
+def _is_clustered_index(collection: Collection, target: Any) -> bool:
+    spec = collection.options["clusteredIndex"]
+    return bool(target == (spec["key"] if type(target) is dict else spec["name"]))
+
+
+def _known(collection: Collection) -> list[Index]:
+    """Return a collection's indexes, those that are being built as well."""
+    return [*collection.indexes.values(), *collection.building.values()]
+
+
+def _as_list(target: Any) -> list[Any]:
+    if type(target) is list:
+        if len(set(map(str, target))) < len(target):
+            raise MongoError(Code.INDEX_NOT_FOUND, f"an index is given twice: {text_of(target)}")
+        if any(type(item) is not str for item in target):
+            raise MongoError(
+                Code.TYPE_MISMATCH,
+                "dropIndexes 'index' must be a string, an object, or an array of strings",
+            )
+        return target
+    if type(target) in (str, dict):
+        return [target]
+    raise MongoError(
+        Code.TYPE_MISMATCH,
+        f"BSON field 'dropIndexes.index' is the wrong type '{type_name(target)}', expected types "
+        "'[string, object, array']",
+    )
+
+
+def _find(collection: Collection, target: Any) -> Index:
+    """Find an index by name or key pattern."""
+    if type(target) is str:
+        index = collection.indexes.get(target) or collection.building.get(target)
+        if index is None:
+            raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{target}]")
+        return index
+    found = [
+        index
+        for index in _known(collection)
+        if list(index.key_pattern.items()) == list(target.items())
+    ]
+    if not found:
+        raise MongoError(Code.INDEX_NOT_FOUND, f"can't find index with key: {text_of(target)}")
+    if len(found) > 1:
+        raise MongoError(
+            Code.AMBIGUOUS_INDEX_KEY_PATTERN,
+            f"{len(found)} indexes found for key pattern; drop by name instead",
+        )
+    return found[0]
+
+
+async def list_indexes(request: Request) -> Reply:
+    """List a collection's indexes."""
+    collection = find_collection(request)
+    if collection is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns does not exist: {request.op.ns}")
+    collection = existing_collection(request)
+    rows = [describe_index(index) for index in collection.indexes.values()]
+    if collection.name == PROFILE:
+        rows = []  # as in MongoDB, whose profiles have no `_id`
+    if collection.is_clustered:
+        rows[0] = {**collection.options["clusteredIndex"], "clustered": True}
+    if request.args.get("includeIndexBuildInfo"):
+        if request.args.get("includeBuildUUIDs"):
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                "The includeBuildUUIDs flag and includeIndexBuildInfo flag cannot both be set to "
+                "true",
+            )
+        rows = [{"spec": row} for row in rows]
+    return await cursor_reply(request, collection.ns, rows)
+
+
+def describe_index(index: Index) -> Document:
+    """Return an index as `listIndexes` shows it."""
+    spec = dict(index.spec)
+    for name in ("min", "max"):  # of a 2d index
+        if name in spec:
+            spec[name] = to_double(spec[name])
+    return {"v": spec.pop("v", 2), "key": spec.pop("key"), "name": spec.pop("name"), **spec}
+
+
+async def rollback_indexes(request: Request) -> Reply:
+    """Drop what was built here for a command that failed on another shard."""
+    member, collection = member_of(request), find_collection(request)
+    if collection is not None:
+        for index in [collection.indexes.get(name) for name in request.args["indexes"]]:
+            if index is not None:
+                await member.catalog(member.engine.rollback_index(collection, index))
+    return {}
+
+
+COMMANDS = (
+    Command(
+        "_shardsvrTakeBackIndexes",
+        rollback_indexes,
+        (Field("indexes", "array", required=True),),
+        target="string",
+        writes=True,
+        help="Internal: drop indexes that another shard refused.",
+    ),
+    Command(
+        "createIndexes",
+        create_indexes,
+        (
+            Field("indexes", "objects", required=True),
+            Field("commitQuorum", "any"),
+            Field("ignoreUnknownIndexOptions", "safe bool"),
+            Field("collectionUUID", "uuid"),
+        ),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Create indexes.",
+    ),
+    Command(
+        "deleteIndexes",
+        drop_indexes,
+        (Field("index", "any", required=True),),
+        writes=True,
+        write_concern=True,
+        help="The old name of dropIndexes.",
+    ),
+    Command(
+        "dropIndexes",
+        drop_indexes,
+        (Field("index", required=True), Field("collectionUUID", "uuid")),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        help="Drop indexes.",
+    ),
+    Command(
+        "listIndexes",
+        list_indexes,
+        (
+            Field("cursor", "object"),
+            Field("includeIndexBuildInfo", "safe bool"),
+            Field("includeBuildUUIDs", "safe bool"),
+            Field("isTimeseriesNamespace", "bool"),
+        ),
+        api_v1=True,
+        secondary_ok=False,
+        help="List a collection's indexes.",
+    ),
+)

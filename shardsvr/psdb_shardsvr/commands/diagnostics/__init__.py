@@ -1,0 +1,1 @@
+"""Commands that report statistics, hashes and profiling data."""

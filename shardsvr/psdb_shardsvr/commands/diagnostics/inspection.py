@@ -1,0 +1,259 @@
+"""Looking into a member: `filemd5`, `lockInfo`, `validateDBMetadata`, index builds' quorum."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, Final
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.namespaces import check_database_name
+from psdb_base.values import Document
+from psdb_query.filters import compile_filter
+from psdb_query.sorting import compile_sort
+from psdb_server.arguments.fields import Field, FieldSet, is_number, type_name
+from psdb_server.arguments.namespaces import check_collection_name
+from psdb_server.arguments.numbers import taken
+from psdb_server.commands.settings_fields import METADATA
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.collections import existing_collection, member_of
+from psdb_shardsvr.commands.ddl.indexes import check_quorum
+from psdb_shardsvr.planning import Query, plan_query
+from psdb_store.records.collection import Collection
+
+_API_V1_MISSING: Final = ("geoHaystack", "text")
+"""Index kinds that Stable API version 1 has not."""
+_NOT_IN_DATABASES: Final = frozenset(' /\\"')
+_QUORUM_MAX: Final = 50
+
+
+async def file_md5(request: Request) -> Reply:
+    """Digest a GridFS file: the data of its chunks in order."""
+    if request.args.get("partialOk") or "md5state" in request.args:
+        raise MongoError(
+            Code.NOT_IMPLEMENTED, "filemd5 with partialOk is not supported by PSDB yet"
+        )
+    member = member_of(request)
+    root = request.args.get("root", "fs")
+    if type(root) is not str:
+        raise MongoError(Code.INVALID_NAMESPACE, "'root' must be of type String")
+    name = check_collection_name(request.db, f"{root}.chunks")
+    digest = hashlib.md5(usedforsecurity=False)
+    count = 0
+    collection = member.engine.collection(request.db, name)
+    if collection is not None:
+        context = member.context()
+        plan = plan_query(
+            Query(
+                collection,
+                compile_filter({"files_id": request.target}, context),
+                member.env(),
+                sort=compile_sort({"files_id": 1, "n": 1}, context),
+            )
+        )
+        execution = plan.open()
+        while not execution.done:
+            for record in execution.next_batch(YIELD_DOCUMENTS):
+                digest.update(_data(record.document(), count))
+                count += 1
+            await request.op.checkpoint(YIELD_DOCUMENTS)
+    return {"numChunks": count, "md5": digest.hexdigest()}
+
+
+def _data(chunk: Document, number: int) -> bytes:
+    """Return a chunk's bytes; an error when it is not the one that comes next."""
+    found = chunk.get("n")
+    if not is_number(found) or found != number:
+        raise MongoError(
+            Code.OPERATION_FAILED, f"chunks out of order: should have chunk: {number} have:{found}"
+        )
+    data: Any = chunk.get("data")
+    if type(data) is not Binary and type(data) is not bytes:
+        raise MongoError(50849, f"The element 'data' of chunk {number} is not binary data")
+    return bytes(data)
+
+
+async def lock_info(request: Request) -> Reply:
+    """Tell of the one lock there is: that of `fsync`, and who waits for it."""
+    member = member_of(request)
+    if not member.fsync_lock.locks:
+        return {"lockInfo": []}
+    granted: Document = {
+        "mode": "S",
+        "convertMode": "NONE",
+        "enqueueAtFront": False,
+        "compatibleFirst": False,
+        "debugInfo": "fsyncLock",
+        "clientInfo": {"desc": "fsyncLockWorker"},
+    }
+    pending = [
+        {
+            "mode": "IX",
+            "convertMode": "NONE",
+            "enqueueAtFront": False,
+            "compatibleFirst": False,
+            "debugInfo": op.name,
+            "clientInfo": {
+                "desc": op.connection.context if op.connection is not None else "internal",
+                "opid": op.opid,
+            },
+        }
+        for op in member.operations.running.values()
+        if op.waiting
+    ]
+    return {
+        "lockInfo": [{"resourceId": "{1: Global, 1}", "granted": [granted], "pending": pending}]
+    }
+
+
+_API_PARAMETERS: Final = FieldSet(
+    "validateDBMetadata.apiParameters",
+    (Field("version", "string", required=True), Field("strict"), Field("deprecationErrors")),
+)
+
+
+def _check_names(db: str | None, collection: str | None) -> None:
+    """Refuse names that no database and no collection can have."""
+    if db == "":
+        raise MongoError(28539, "need a valid database name")
+    if db is not None and "." not in db and not _NOT_IN_DATABASES.isdisjoint(db):
+        raise MongoError(13280, f"invalid db name: {db}")
+    if db is not None:
+        check_database_name(db.replace("$", "_"))  # none has it, and asking does no harm
+    if collection is not None:
+        check_collection_name(db or "admin", collection)
+        if collection.startswith("."):
+            raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified '{collection}'")
+
+
+async def validate_db_metadata(request: Request) -> Reply:
+    """Tell which views, validators and indexes a client of the Stable API could not use."""
+    parameters = _API_PARAMETERS.parse(request.args["apiParameters"])
+    for name in ("strict", "deprecationErrors"):
+        if type(parameters.get(name, False)) is not bool:
+            found = type_name(parameters[name])
+            raise MongoError(
+                Code.TYPE_MISMATCH, f"Field '{name}' should be a boolean value, but found: {found}"
+            )
+    _check_names(request.args.get("db"), request.args.get("collection"))
+    member, args = member_of(request), request.args
+    strict = bool(parameters.get("strict")) and parameters["version"] == "1"
+    errors: list[Document] = []
+    for db in [args["db"]] if args.get("db") else member.engine.databases():
+        for collection in member.engine.collections(db):
+            if args.get("collection", collection.name) == collection.name:
+                errors += _metadata_errors(request, collection, strict=strict)
+    return {"apiVersionErrors": errors}
+
+
+def _metadata_errors(request: Request, c: Collection, *, strict: bool) -> list[Document]:
+    from psdb_query.pipeline_compiler import compile_pipeline
+
+    found: list[Document] = []
+    context = member_of(request).context(api_strict=strict)
+    try:
+        if c.is_view:
+            compile_pipeline(
+                c.options.get("pipeline", []),
+                context,
+                database=c.db,
+                collection=c.options["viewOn"],
+                place="view",
+            )
+        elif c.options.get("validator"):
+            compile_filter(c.options["validator"], context)
+    except MongoError as error:
+        found.append(_row(c, error))
+    if not strict:
+        return found
+    return found + [
+        _row(
+            c,
+            MongoError(
+                Code.API_STRICT_ERROR,
+                f"The index with name {index.name} is not allowed in API version 1.",
+            ),
+        )
+        for index in c.indexes.values()
+        if index.spec.get("sparse")
+        or any(kind in _API_V1_MISSING for kind in index.key_pattern.values())
+    ]
+
+
+def _row(c: Collection, error: MongoError) -> Document:
+    return {"ns": c.ns, "code": error.code, "codeName": error.code_name, "errmsg": error.message}
+
+
+def _check_quorum_type(quorum: Any) -> None:
+    if quorum is None:
+        raise MongoError(
+            40414, "BSON field 'setIndexCommitQuorum.commitQuorum' is missing but a required field"
+        )
+    if quorum == "":
+        raise MongoError(Code.FAILED_TO_PARSE, "commitQuorum can't be an empty string")
+    if type(quorum) is not str and not is_number(quorum):
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            "BSON field 'setIndexCommitQuorum.commitQuorum' is the wrong type "
+            f"'{type_name(quorum)}', expected types '[string, int, long, double, decimal]'",
+        )
+    if type(quorum) is not str and not 0 <= taken(quorum, "commitQuorum") <= _QUORUM_MAX:
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "commitQuorum has to be a non-negative number and not greater than 50",
+        )
+
+
+async def set_index_commit_quorum(request: Request) -> Reply:
+    """Check a quorum for indexes under construction; a build does not wait for one."""
+    collection = existing_collection(request)
+    names = request.args["indexNames"]
+    if not names:
+        raise MongoError(
+            Code.INDEX_NOT_FOUND,
+            "Cannot set a new commit quorum on an index build in collection "
+            f"'{collection.ns}' without providing any indexes.",
+        )
+    for at, name in enumerate(names):
+        if type(name) is not str:
+            raise MongoError(
+                Code.TYPE_MISMATCH,
+                f"BSON field 'setIndexCommitQuorum.indexNames.{at}' is the wrong type "
+                f"'{type_name(name)}', expected type 'string'",
+            )
+    _check_quorum_type(request.args["commitQuorum"])
+    if any(name not in collection.building for name in names):
+        raise MongoError(
+            Code.INDEX_NOT_FOUND,
+            f"Cannot find an index build on collection '{collection.ns}' with the provided index "
+            "names",
+        )
+    check_quorum(member_of(request), request.args["commitQuorum"])
+    return {}
+
+
+COMMANDS = (
+    Command(
+        "filemd5",
+        file_md5,
+        (Field("root"), Field("partialOk", "truth"), Field("md5state")),
+        strict=False,
+        help="Digest a GridFS file.",
+    ),
+    Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
+    Command(
+        "setIndexCommitQuorum",
+        set_index_commit_quorum,
+        (Field("indexNames", "array", required=True), Field("commitQuorum", "any", required=True)),
+        target="string",
+        help="Change the quorum of an index build.",
+    ),
+    Command(
+        "validateDBMetadata",
+        validate_db_metadata,
+        METADATA,
+        help="Tell what the Stable API could not use.",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Commands that back up, flush, rebuild and validate data."""

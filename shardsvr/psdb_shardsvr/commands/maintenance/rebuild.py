@@ -1,0 +1,223 @@
+"""Making collections and their files anew: `compact`, `reIndex`, `convertToCapped`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.values import Document
+from psdb_query.numeric import clamp_to_long
+from psdb_server.arguments.fields import Field, is_number
+from psdb_server.arguments.kinds import within
+from psdb_server.arguments.namespaces import check_collection_name, check_new_collection_name
+from psdb_server.arguments.numbers import shortest
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.capped import capped_options
+from psdb_shardsvr.catalog.collections import (
+    dropped,
+    existing_collection,
+    member_of,
+    not_on_view,
+    ready,
+)
+from psdb_shardsvr.catalog.option_fields import CAPPED_BYTES_MAX
+from psdb_shardsvr.commands.ddl.indexes import describe_index
+from psdb_shardsvr.commands.diagnostics.stats import free_bytes
+from psdb_shardsvr.member import Member
+from psdb_store.indexes.builds import index_entries
+from psdb_store.latch import Latch
+from psdb_store.maintenance import compact as rewrite
+from psdb_store.records.collection import Collection
+
+
+async def compact(request: Request) -> Reply:
+    """Write a collection's data file anew without what no longer counts."""
+    member = member_of(request)
+    if request.db in ("admin", "config", "local") and request.target.startswith("system."):
+        raise MongoError(Code.ILLEGAL_OPERATION, "can't compact a system namespace")
+    collection = existing_collection(request)
+    if request.args.get("dryRun"):
+        return {"estimatedBytesFreed": shortest(free_bytes(collection))}
+    await member.engine.checkpoint()
+    before = collection.storage_size_bytes
+    enough = request.args.get("freeSpaceTargetMB", 0) * 2**20
+    if free_bytes(collection) > enough:
+        await rewrite(member.engine, collection)
+    return {"bytesFreed": shortest(max(0, before - collection.storage_size_bytes))}
+
+
+async def re_index(request: Request) -> Reply:
+    """Build all indexes of a collection anew from its documents."""
+    if member_of(request).replica_set is not None:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "reIndex is only allowed on a standalone mongod instance."
+        )
+    collection = existing_collection(request)
+    rebuild_indexes(collection)
+    count = len(collection.indexes)
+    return {
+        "nIndexesWas": count,
+        "nIndexes": count,
+        "indexes": [describe_index(index) for index in collection.indexes.values()],
+    }
+
+
+def rebuild_indexes(collection: Collection) -> None:
+    """Fill every ready index from the documents, in one turn: no write comes in between.
+
+    The `_id_` index is the collection's table of ids, and its tree follows from that.
+    """
+    for index in collection.secondary:
+        if index.ready:
+            index.fill(index_entries(collection, index))
+    id_index = collection.id_index
+    if id_index is not None and id_index.is_built:
+        id_index.fill([key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()])
+
+
+async def _closed(member: Member, db: str, name: str) -> tuple[Collection, Latch]:
+    """Return a collection that writers wait for until the latch is opened."""
+    collection = await ready(member, db, name)
+    if collection is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"source collection {db}.{name} does not exist")
+    if collection.is_view:
+        raise not_on_view(collection)
+    if collection.is_timeseries:
+        raise not_on_view(collection)
+    latch = Latch()
+    collection.busy = latch
+    return collection, latch
+
+
+def _opened(collection: Collection, latch: Latch) -> None:
+    if collection.busy is latch:
+        collection.busy = None
+    latch.open()
+
+
+async def _copy(request: Request, source: Collection, target: Collection) -> None:
+    """Insert a collection's documents, as they stand, into a capped one; the oldest may go."""
+    engine = member_of(request).engine
+    after: int | None = None
+    while records := source.scan(after, YIELD_DOCUMENTS):
+        after = records[-1].rid
+        await engine.room()
+        with engine.unit(request.command.name) as unit:
+            for record in records:
+                unit.insert(target, record.raw)
+            unit.commit()
+        await request.op.checkpoint(len(records))
+
+
+def _capped(request: Request) -> Document:
+    """Return the options of the capped collection to be made; 72 without a size."""
+    size: Any = request.args.get("size")
+    if not is_number(size) or clamp_to_long(size) < 1:
+        raise MongoError(Code.INVALID_OPTIONS, "Capped collection size must be greater than zero")
+    return capped_options({"capped": True, "size": _SIZE(size, "size")})
+
+
+_SIZE: Final = within(1, CAPPED_BYTES_MAX)
+
+
+async def _fill_capped(
+    request: Request, source: Collection, name: str, options: Document
+) -> Collection:
+    """Make a capped collection of a source's documents; nothing is left when that fails."""
+    member = member_of(request)
+    if "collation" in source.options:
+        options["collation"] = source.options["collation"]
+    made = await member.catalog(member.engine.create_collection(source.db, name, options))
+    try:
+        await _copy(request, source, made)
+    except BaseException:
+        await member.catalog(member.engine.drop_collection(made))
+        raise
+    return made
+
+
+async def convert_to_capped(request: Request) -> Reply:
+    """Put a capped copy in a collection's place; indexes other than `_id_` are not kept."""
+    member = member_of(request)
+    name = check_collection_name(request.db, request.target)
+    options = _capped(request)
+    if name.startswith("system.") or member.engine.collection(request.db, name) is not None:
+        # MongoDB copies into a collection of such a name, which may be none.
+        check_new_collection_name(request.db, f"tmpXXXXX.convertToCapped.{name}")
+    source, latch = await _closed(member, request.db, name)
+    try:
+        made = await _fill_capped(
+            request, source, f"tmp.convertToCapped.{member.world.random.uuid().hex()}", options
+        )
+        await member.catalog(
+            member.engine.rename_collection(made, request.db, name, drop_target=True)
+        )
+    finally:
+        _opened(source, latch)
+    await member.cursors.fail(source.ns, dropped(source))
+    return {}
+
+
+async def clone_as_capped(request: Request) -> Reply:
+    """Copy a collection's documents into a new capped one."""
+    member = member_of(request)
+    name: Any = request.target
+    target: Any = request.args.get("toCollection")
+    for field, value in ((request.command.name, name), ("toCollection", target)):
+        if type(value) is not str:
+            raise MongoError(Code.TYPE_MISMATCH, f"'{field}' must be of type String")
+    if "$" in check_collection_name(request.db, name):
+        raise MongoError(Code.INVALID_NAMESPACE, f"Invalid source collection name: {name}")
+    check_new_collection_name(request.db, target)
+    options = _capped(request)
+    if member.engine.collection(request.db, target) is not None:
+        raise MongoError(
+            Code.NAMESPACE_EXISTS,
+            f"cloneCollectionAsCapped failed - destination collection {request.db}.{target} "
+            f"already exists. source collection: {request.db}.{name}",
+        )
+    source, latch = await _closed(member, request.db, name)
+    try:
+        await _fill_capped(request, source, target, options)
+    finally:
+        _opened(source, latch)
+    reply: Document = {}
+    return reply
+
+
+COMMANDS = (
+    Command(
+        "cloneCollectionAsCapped",
+        clone_as_capped,
+        (Field("toCollection"), Field("size")),
+        strict=False,
+        writes=True,
+        write_concern=True,
+        help="Copy a collection into a new capped one.",
+    ),
+    Command(
+        "compact",
+        compact,
+        (Field("dryRun", "bool"), Field("force", "bool"), Field("freeSpaceTargetMB", "count")),
+        target="collection",
+        help="Write a collection's data file anew.",
+    ),
+    Command(
+        "convertToCapped",
+        convert_to_capped,
+        (Field("size"),),
+        target="collection",
+        strict=False,
+        writes=True,
+        write_concern=True,
+        help="Make a collection capped.",
+    ),
+    Command(
+        "reIndex",
+        re_index,
+        target="collection",
+        writes=True,
+        help="Build a collection's indexes anew.",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Commands that read: find, count, aggregate, change streams, cursors and explain."""

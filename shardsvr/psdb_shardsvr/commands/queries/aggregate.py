@@ -1,0 +1,144 @@
+"""`aggregate`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_query.query_shapes import WHOLE_SHAPE
+from psdb_query.stages.change_stream import is_change_stream
+from psdb_query.stages.output import check_level
+from psdb_server.arguments.fields import Field, is_number
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.sessions.cursors import Cursor, batch_size_of
+from psdb_shardsvr.catalog.collections import member_of, name_of
+from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
+from psdb_shardsvr.replication import replicated_writes
+from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
+
+
+async def aggregate(request: Request) -> Reply:
+    """Run a pipeline."""
+    args = request.args
+    size = batch_size_of(args.get("cursor", {}))
+    if args.get("explain"):
+        if request.body.get("writeConcern") is not None:
+            raise MongoError(
+                Code.FAILED_TO_PARSE,
+                "Aggregation explain does not support the 'writeConcern' option",
+            )
+        from psdb_shardsvr.commands.queries.explain import explain_aggregate
+
+        apply_query_settings(request, explain=True)
+        return await explain_aggregate(request, args, "queryPlanner")
+    if "cursor" not in args:
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "The 'cursor' option is required, except for aggregate with the explain argument",
+        )
+    name = _collection_name(request)
+    request.op.ns = ns = f"{request.db}.{name if name is not None else '$cmd.aggregate'}"
+    if is_change_stream(args["pipeline"]):
+        from psdb_shardsvr.commands.queries.change_stream import open_stream
+
+        return await open_stream(request, name, size)
+    apply_query_settings(request)
+    _check_local(request)
+    aggregation = Aggregation(request, name, args["pipeline"], args)
+    source = PipelineSource(aggregation.ports, aggregation.run())
+    writing = aggregation.pipeline.writes
+    if writing is None:
+        return await first_batch(request, source, ns, size, writes=False)
+    check_level(request.generic.read_concern.get("level"), writing.name)
+    return await _write(request, lambda: first_batch(request, source, ns, size, writes=True))
+
+
+_LOCAL_STAGES: Final = ("$currentOp", "$listLocalSessions", "$planCacheStats")
+"""Stages that tell of the server itself: no read concern but `local` has a meaning there."""
+
+
+def _check_local(request: Request) -> None:
+    level = request.generic.read_concern.get("level", "local")
+    if level == "local":
+        return
+    for stage in request.args["pipeline"]:
+        name = next(iter(stage), "") if type(stage) is dict else ""
+        if name in _LOCAL_STAGES:
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                f"Aggregation stage {name} cannot run with a readConcern other than 'local'. "
+                f"Current readConcern: {level}",
+            )
+
+
+async def _write(request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply:
+    """Run a pipeline that writes, on the primary wherever it was sent."""
+    member = member_of(request)
+    replica_set = member.replica_set
+    if replica_set is not None and not replica_set.is_primary:
+        return await replicated_writes.on_the_primary(replica_set, request)
+    return await member.write_through(request, run)
+
+
+async def first_batch(
+    request: Request, source: PipelineSource, ns: str, size: int, *, writes: bool
+) -> RawReply:
+    """Fetch the first batch; register a cursor when more is left. A pipeline that writes runs."""
+    cursor = Cursor(0, ns, source, request.generic.lsid)
+    batch = await cursor.batch(request.op, size) if size or writes else []
+    request.op.returned = len(batch)
+    if (size or writes) and cursor.exhausted:
+        await source.close()
+        return first_reply(request.op, 0, batch)
+    opened = request.node.cursors.register(ns, source, request.generic.lsid)
+    opened.txn_number = request.generic.transaction
+    opened.pending = cursor.pending
+    opened.command = request.body
+    opened.committed = request.op.committed
+    opened.snapshot = held(request.op)
+    opened.seconds_left = request.op.remaining_seconds()
+    return first_reply(request.op, opened.id, batch)
+
+
+def _collection_name(request: Request) -> str | None:
+    target = request.target
+    if type(target) is str:
+        return name_of(request)
+    if is_number(target) and float(str(target)) == 1:
+        return None
+    if is_number(target):
+        raise MongoError(
+            Code.BAD_VALUE,
+            "Invalid command format: the 'aggregate' field must specify a collection name or 1",
+        )
+    return name_of(request)
+
+
+FIELDS: Final = (
+    Field("pipeline", "pipeline", required=True),
+    Field("explain", "explain"),
+    Field("allowDiskUse", "bool, not null"),
+    Field("cursor", "object, not null"),
+    Field("bypassDocumentValidation", "safe bool"),
+    Field("collation", "object"),
+    Field("hint", "hint"),
+    Field("let", "object"),
+    Field("collectionUUID", "uuid"),
+    Field("fromRouter", "bool"),
+    Field(WHOLE_SHAPE, "string"),
+)
+
+COMMANDS = (
+    Command(
+        "aggregate",
+        aggregate,
+        FIELDS,
+        read_concern=True,
+        write_concern=True,
+        api_v1=True,
+        secondary_ok=False,
+        help="Run an aggregation pipeline.",
+    ),
+)

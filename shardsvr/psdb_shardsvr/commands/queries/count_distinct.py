@@ -1,0 +1,191 @@
+"""`count` and `distinct`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from bson.int64 import Int64
+
+from psdb_base import bson_codec, order, paths
+from psdb_base.errors import MongoError
+from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
+from psdb_base.values import MISSING, Document
+from psdb_query.filters import compile_filter
+from psdb_query.filters.plain import refuse_near
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.numbers import count_limit
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.replies import document_elements
+from psdb_shardsvr.catalog.collections import find_collection, member_of
+from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
+from psdb_shardsvr.planning.indexes import natural_direction
+from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.replication.oplog.local_collections import is_log
+from psdb_shardsvr.transactions.snapshot_reads import time_of
+from psdb_store.records.collection import Collection
+
+
+def query_plan(request: Request, collection: Collection) -> Plan:
+    """Plan the `query` of a count or distinct."""
+    args, member = request.args, member_of(request)
+    collation = args.get("collation") or collection.options.get("collation")
+    context = member.context(collation, scripts=True)
+    scope = member.sharding.versions.scope(request, request.target)
+    if collection.is_timeseries:
+        refuse_near(args.get("query"))
+    chosen = scope.guarded(compile_filter(args.get("query", {}), context))
+    env = member.env(op=request.op)
+    # As in MongoDB these commands know no cluster time, and `distinct` no time at all.
+    env.pop("CLUSTER_TIME", None)
+    if request.command.name == "distinct":
+        del env["NOW"]
+    return plan_query(
+        Query(
+            member.state_of(request.op, collection),
+            chosen,
+            env,
+            hint=args.get("hint"),
+            collation=context.collation,
+            count=request.command.name == "count",
+            distinct=args.get("key"),
+        )
+    )
+
+
+async def count(request: Request) -> Reply:
+    """Count the documents a query matches, within skip and limit."""
+    args = request.args
+    measurements = buckets.behind(request)
+    if measurements is not None:  # a guess, as for all who ask for no filter: as if each were full
+        total = member_of(request).state_of(request.op, measurements).count
+        return {"n": -(-total // buckets.COUNT_MAX)}
+    collection = find_collection(request)
+    natural_direction(args.get("hint"))  # a bad one is refused where nothing is planned, too
+    limit, skip = count_limit(args), args.get("skip", 0)
+    if collection is None:
+        compile_filter(args.get("query", {}), member_of(request).context(scripts=True))
+        return {"n": 0}
+    if collection.is_view or is_log(collection):
+        from psdb_shardsvr.commands.queries import views
+
+        return _of_view(collection, {"n": await views.count(request, collection)})
+    if is_whole(request):
+        request.op.counted = True
+        total = member_of(request).state_of(request.op, collection).count
+    else:
+        total = await _count_matching(request, collection, skip + limit if limit else 0)
+    total = max(0, total - skip)
+    if limit:
+        total = min(total, limit)
+    return {"n": total if total < 2**31 else Int64(total)}
+
+
+def is_whole(request: Request) -> bool:
+    """Tell whether a count is of all documents, whose number is known."""
+    args = request.args
+    scope = member_of(request).sharding.versions.scope(request, request.target)
+    return not args.get("query") and args.get("hint", {}) == {} and scope.shows_all
+
+
+async def _count_matching(request: Request, collection: Collection, enough: int) -> int:
+    execution = query_plan(request, collection).open()
+    request.op.ran(execution)
+    total = 0
+    while True:
+        total += len(await next_records(execution, request.op, YIELD_DOCUMENTS))
+        if execution.done or (enough and total >= enough):
+            return total
+        await request.op.checkpoint(YIELD_DOCUMENTS)
+
+
+async def distinct(request: Request) -> Reply:
+    """Return the distinct values of a field, in order."""
+    args = request.args
+    key = args["key"]
+    if "\x00" in key:
+        raise MongoError(31032, "Key field cannot contain an embedded null byte")
+    apply_query_settings(request)
+    collection = find_collection(request)
+    if collection is None:
+        compile_filter(args.get("query", {}), member_of(request).context(scripts=True))
+        return {"values": []}
+    if collection.is_view or is_log(collection):
+        return _of_view(collection, {"values": await _distinct_on_view(request, collection)})
+    collation = args.get("collation") or collection.options.get("collation")
+    context = member_of(request).context(collation)
+    execution = query_plan(request, collection).open()
+    request.op.ran(execution)
+    found: dict[bytes, Any] = {}
+    while True:
+        records = await next_records(execution, request.op, YIELD_DOCUMENTS)
+        _collect(found, (record.document() for record in records), key, context.collation)
+        if execution.done:
+            break
+        await request.op.checkpoint(YIELD_DOCUMENTS)
+    values = [found[key] for key in sorted(found)]
+    if len(bson_codec.encode({"values": values})) > DOCUMENT_BYTES_MAX:
+        raise MongoError(17217, "distinct too big, 16mb cap")
+    at = time_of(request.op)
+    return {"values": values} if at is None else {"values": values, "atClusterTime": at}
+
+
+def _of_view(view: Collection, reply: Document) -> Reply:
+    """Answer as MongoDB does for a view: the type of `ok` is another. The oplog is none."""
+    if not view.is_view:
+        return reply
+    return RawReply(document_elements({**reply, "ok": 1}), has_ok=True)
+
+
+async def _distinct_on_view(request: Request, view: Collection) -> list[Any]:
+    from psdb_shardsvr.commands.queries import views
+
+    found: dict[bytes, Any] = {}
+    collation = member_of(request).context(view.options.get("collation")).collation
+    documents = await views.matching(request, view)
+    _collect(found, documents, request.args["key"], collation)
+    return [found[key] for key in sorted(found)]
+
+
+def _collect(found: dict[bytes, Any], documents: Any, key: str, collation: Any) -> None:
+    """Add the values at `key` of documents, arrays unwound one level.
+
+    What a document has several of is added in the order of values, collation aside.
+    """
+    parts = paths.split(key)
+    for document in documents:
+        values = [
+            item
+            for value in paths.values_along(document, parts, expand_leaf=False)
+            for item in (value if type(value) is list else (value,))
+            if item is not MISSING
+        ]
+        if len(values) > 1:
+            values.sort(key=order.key)
+        for item in values:
+            found.setdefault(order.key(item, collation), item)
+
+
+_QUERY = (Field("query", "object"), Field("hint", "hint"), Field("collation", "object"))
+
+COMMANDS = (
+    Command(
+        "count",
+        count,
+        (*_QUERY, Field("limit", "any"), Field("skip", "count"), Field("fields", "any")),
+        target="collection",
+        read_concern=True,
+        api_v1=True,
+        secondary_ok=False,
+        help="Count documents.",
+    ),
+    Command(
+        "distinct",
+        distinct,
+        (*_QUERY, Field("key", "string", required=True)),
+        target="collection",
+        read_concern=True,
+        secondary_ok=False,
+        help="Distinct values of a field.",
+    ),
+)

@@ -1,0 +1,399 @@
+"""`find`: plan, project, return the first batch and leave a cursor for the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from psdb_base import bson_codec, order
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.values import MISSING, Document
+from psdb_query.context import CompileContext, Env
+from psdb_query.filters import compile_filter
+from psdb_query.filters.plain import refuse_near
+from psdb_query.projection import Projection, compile_projection
+from psdb_query.query_shapes import WHOLE_SHAPE
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.operations import Operation
+from psdb_server.sessions.cursors import Cursor
+from psdb_shardsvr.catalog.collections import find_collection, member_of
+from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
+from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
+from psdb_shardsvr.reads.tailing import TailSource, check_tailable
+from psdb_shardsvr.replication.oplog.local_collections import is_log
+from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
+from psdb_shardsvr.writes.selections import NOT_POINTS
+from psdb_store.records.collection import Collection
+
+FIELDS: Final = (
+    Field("filter", "object, not null"),
+    Field("projection", "object, not null"),
+    Field("sort", "object, not null"),
+    Field("hint", "hint"),
+    Field("skip", "count"),
+    Field("limit", "count"),
+    Field("batchSize", "count"),
+    Field("singleBatch", "bool, not null"),
+    Field("max", "object, not null"),
+    Field("min", "object, not null"),
+    Field("returnKey", "bool, not null"),
+    Field("showRecordId", "bool, not null"),
+    Field("tailable", "bool, not null"),
+    Field("oplogReplay", "bool, not null"),
+    Field("noCursorTimeout", "bool, not null"),
+    Field("awaitData", "bool, not null"),
+    Field("allowPartialResults", "bool, not null"),
+    Field("collation", "object, not null"),
+    Field("allowDiskUse", "bool, not null"),
+    Field("let", "object"),
+    Field("collectionUUID", "uuid"),
+    Field(WHOLE_SHAPE, "string"),
+)
+
+
+SORT_MEMORY: Final = "internalQueryMaxBlockingSortMemoryUsageBytes"
+
+
+class FindSource:
+    """A cursor's source over a plan's execution."""
+
+    def __init__(
+        self,
+        execution: Any,
+        shape: Callable[[Document], Document] | None,
+        *,
+        show_record_id: bool,
+        meta: Callable[[Any], Document] | None = None,
+        spilled: Any = None,
+        scripts: Any = None,
+    ) -> None:
+        self._scripts = scripts
+        self._execution = execution
+        self._spilled = spilled
+        self._meta = meta
+        self._shape = shape
+        self._show_record_id = show_record_id
+        self._held: list[Any] = []
+        self.exhausted = False
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` documents, fewer when they are many bytes."""
+        wanted = count or YIELD_DOCUMENTS
+        result: list[bytes] = []
+        size = 0
+        while len(result) < wanted and size <= REPLY_BATCH_BYTES_MAX:
+            room = min(wanted - len(result), YIELD_DOCUMENTS)
+            records = self._held[:room] or await self._next(op, room)
+            self._held = self._held[room:]
+            if self._shape is None and not self._show_record_id:
+                result.extend([record.raw for record in records])
+            else:
+                work = partial(self._project_some, records, result)
+                size += work() if self._scripts is None else await self._scripts.run(op, work)
+            if self._execution.done and not self._held:
+                self.exhausted = True
+                break
+            await op.checkpoint(YIELD_DOCUMENTS)
+        return result
+
+    async def _next(self, op: Operation, count: int) -> list[Any]:
+        """Return the next records; a sort that is too large for memory goes on with the disk."""
+        execution = self._execution
+        if execution is self._spilled:
+            records: list[Any] = await execution.next_records(op, count)
+            return records
+        try:
+            return await next_records(execution, op, count)
+        except SortOverflowError:
+            if self._spilled is None:
+                raise
+            self._execution = self._spilled
+            return await self._next(op, count)
+
+    def _project_some(self, records: list[Any], result: list[bytes]) -> int:
+        """Project records until they are many bytes; hold the rest back; return the bytes."""
+        size = 0
+        for index, record in enumerate(records):
+            raw = self._project(record)
+            result.append(raw)
+            size += len(raw)
+            if size > YIELD_BYTES:
+                self._held = records[index + 1 :] + self._held
+                break
+        return size
+
+    def _project(self, record: Any) -> bytes:
+        document = record.document()
+        if self._shape is not None:
+            document = self._shape(document) if self._meta is None else self._meta(record)
+        if self._show_record_id:
+            from bson.int64 import Int64
+
+            document = {**document, "$recordId": Int64(record.rid)}
+        return bson_codec.encode(document)
+
+    async def close(self) -> None:
+        """Give up the execution."""
+        self.exhausted = True
+        if self._spilled is not None:
+            await self._spilled.close()
+
+
+def check_options(args: Document) -> None:
+    """Refuse options that do not go together."""
+    for name in ("min", "max"):
+        if args.get(name) and not args.get("hint"):
+            raise MongoError(
+                51173, "When using min()/max() a hint of which index to use must be provided"
+            )
+
+
+async def find(request: Request) -> Reply:
+    """Run a query."""
+    args = request.args
+    measurements = buckets.behind(request)
+    if measurements is not None:
+        source = open_find(request, measurements)
+        packed = buckets.BucketSource(source, measurements.options["timeseries"])
+        return await first_batch(request, packed)
+    collection = find_collection(request)
+    if collection is not None and collection.is_view:
+        from psdb_shardsvr.commands.queries import views
+
+        apply_query_settings(request)
+        check_options(args)
+        return await first_batch(request, views.open_find(request, collection))
+    shows_all = member_of(request).sharding.versions.shows_all(request)
+    point = _point(request, collection, args) if shows_all else None
+    if point is not None:
+        request.op.by_id = True
+        request.op.returned = len(point)
+        return first_reply(request.op, 0, point)
+    apply_query_settings(request)
+    check_options(args)
+    tails = check_tailable(args, collection)
+    if tails and request.generic.autocommit is not None:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "It is illegal to open a tailable cursor in a transaction"
+        )
+    if collection is None:
+        _compile_only(request)
+        return first_reply(request.op, 0, [])
+    if is_log(collection):
+        return await first_batch(request, _open_log(request, collection))
+    if tails:
+        return await first_batch(request, _open_tail(request, collection))
+    source = open_find(request, collection)
+    return await first_batch(request, source)
+
+
+def _point(request: Request, collection: Collection | None, args: Document) -> list[bytes] | None:
+    """Answer `{_id: value}` by one look-up; None when the query is more than that."""
+    spec = args.get("filter")
+    if collection is None or not spec or len(spec) != 1:
+        return None
+    value = spec.get("_id", MISSING)
+    if value is MISSING or type(value) in NOT_POINTS:
+        return None
+    if not _POINT_ARGS.issuperset(args):
+        return None
+    if args.get("skip") or args.get("batchSize") == 0 or "collation" in collection.options:
+        return None
+    if collection.is_timeseries:
+        return None
+    record = member_of(request).state_of(request.op, collection).by_id(order.key(value))
+    return [] if record is None else [record.raw]
+
+
+_POINT_ARGS: Final = frozenset({"find", "filter", "limit", "batchSize", "singleBatch", "skip"})
+
+
+def compile_find(request: Request, collection: Collection | None) -> tuple[Any, ...]:
+    """Compile a find's parts: context, environment, filter, sorter, projection."""
+    args = request.args
+    member = member_of(request)
+    let = args.get("let")
+    collation = args.get("collation")
+    if collation is None and collection is not None:
+        collation = collection.options.get("collation")
+    context: CompileContext = member.context(
+        collation, let, api_strict=request.generic.api_strict, scripts=True
+    )
+    env = member.env(let, request.op)
+    scope = member.sharding.versions.scope(request, request.target)
+    if collection is not None and collection.is_timeseries:
+        refuse_near(args.get("filter"))
+    chosen = scope.guarded(compile_filter(args.get("filter", {}), context))
+    sorter = None
+    sort, _hint = split_natural(args.get("sort"), args.get("hint"))
+    if sort:
+        from psdb_query.sorting import compile_sort
+
+        sorter = compile_sort(sort, context)
+    projection = None
+    if args.get("projection"):
+        projection = compile_projection(args["projection"], context, chosen)
+    if (sorter is not None and sorter.needs_meta) or (projection and projection.needs_meta):
+        from psdb_shardsvr.reads.metadata import check_available
+
+        check_available(chosen, sorter, projection)
+    return context, env, chosen, sorter, projection
+
+
+def _compile_only(request: Request) -> None:
+    compile_find(request, None)
+
+
+def make_plan(
+    request: Request, collection: Collection, *, bounds_memory: bool = True
+) -> tuple[Any, Projection | None, Env]:
+    """Plan a find."""
+    args = request.args
+    context, env, chosen, sorter, projection = compile_find(request, collection)
+    if args.get("returnKey"):
+        projection = None  # it would be applied to documents, of which only the keys remain
+    _sort, hint = split_natural(args.get("sort"), args.get("hint"))
+    member = member_of(request)
+    plan = plan_query(
+        Query(
+            member.state_of(request.op, collection),
+            chosen,
+            env,
+            sort=sorter,
+            projection=projection,
+            hint=hint,
+            skip=args.get("skip", 0),
+            limit=args.get("limit") or None,
+            collation=context.collation,
+            min=args.get("min"),
+            max=args.get("max"),
+            sort_memory_bytes=member.parameters[SORT_MEMORY],
+            bounds_memory=bounds_memory,
+        )
+    )
+    return plan, projection, env
+
+
+def open_find(request: Request, collection: Collection) -> FindSource:
+    """Plan a find and open its source."""
+    plan, projection, env = make_plan(request, collection)
+    show_record_id = request.args.get("showRecordId", False)
+    if request.args.get("returnKey"):
+        from psdb_shardsvr.reads.return_key import key_reader
+
+        # As in MongoDB, no record's number stands beside a key.
+        return FindSource(_opened(request, plan), key_reader(plan), show_record_id=False)
+    shape = None if projection is None else partial(_projected, projection, env)
+    execution = _opened(request, plan)
+    meta = None
+    if projection is not None and projection.needs_meta:
+        from psdb_shardsvr.reads.metadata import meta_projection
+
+        meta = meta_projection(plan, execution, projection, env)
+    spilled = None
+    chosen = plan.query.filter
+    if (
+        plan.query.sort is not None
+        and not plan.sorted_by_index
+        and not chosen.is_scripted
+        and _may_spill(request)
+    ):
+        from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
+
+        spilled = SpilledSort(member_of(request), plan.query)
+    scripts = chosen.scripts
+    return FindSource(
+        execution,
+        shape,
+        show_record_id=show_record_id,
+        meta=meta,
+        spilled=spilled,
+        scripts=scripts if scripts is not None and scripts.used else None,
+    )
+
+
+def _may_spill(request: Request) -> bool:
+    default = member_of(request).parameters["allowDiskUseByDefault"]
+    return bool(request.args.get("allowDiskUse", default))
+
+
+def _opened(request: Request, plan: Any) -> Any:
+    execution = plan.open()
+    request.op.ran(execution)
+    return execution
+
+
+def _projected(projection: Projection, env: Env, document: Document) -> Document:
+    return projection.apply(document, env)
+
+
+def _open_tail(request: Request, collection: Collection) -> TailSource:
+    """Open the source of a tailable cursor; on an empty collection it is at its end at once."""
+    _context, env, chosen, _sorter, projection = compile_find(request, collection)
+    source = TailSource(
+        member_of(request), request.op, collection, chosen, env, projection, request.args
+    )
+    source.exhausted = not source.state.count
+    return source
+
+
+def _open_log(request: Request, collection: Collection) -> Any:
+    """Open the source of a find on the oplog, which reads the log itself."""
+    args, engine = request.args, member_of(request).engine
+    direction = direction_of(args)
+    if not direction:
+        from psdb_shardsvr.commands.queries import views
+
+        return views.open_find(request, collection)
+    _context, env, chosen, _sorter, projection = compile_find(request, collection)
+    scan = LogScan(
+        engine, args.get("filter"), backwards=direction < 0, tails=args.get("tailable", False)
+    )
+    return OplogSource(scan, engine, chosen, env, projection, args)
+
+
+async def first_batch(request: Request, source: Any) -> RawReply:
+    """Fetch the first batch; register a cursor when more is left."""
+    args = request.args
+    size = args.get("batchSize", FIRST_BATCH_COUNT)
+    limit = args.get("limit") or 0
+    cursor = Cursor(0, request.op.ns, source, request.generic.lsid)
+    batch: list[bytes] = []
+    if size:
+        wanted = min(size, limit) if limit else size
+        batch = await cursor.batch(request.op, wanted)
+    request.op.returned = len(batch)
+    ended = args.get("singleBatch", False) or (size and cursor.exhausted)
+    if ended or (limit and len(batch) >= limit and not args.get("tailable")):
+        await source.close()
+        return first_reply(request.op, 0, batch)
+    opened = request.node.cursors.register(request.op.ns, source, request.generic.lsid)
+    opened.txn_number = request.generic.transaction
+    opened.pending = cursor.pending
+    opened.returned = cursor.returned
+    opened.no_timeout = args.get("noCursorTimeout", False)
+    opened.tailable = args.get("tailable", False)
+    opened.await_data = args.get("awaitData", False)
+    opened.command = request.body
+    opened.committed = request.op.committed
+    opened.snapshot = held(request.op)
+    opened.seconds_left = request.op.remaining_seconds()
+    return first_reply(request.op, opened.id, batch)
+
+
+COMMANDS = (
+    Command(
+        "find",
+        find,
+        FIELDS,
+        read_concern=True,
+        api_v1=True,
+        secondary_ok=False,
+        help="Find documents.",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Commands that change cluster parameters, query settings and the plan cache."""

@@ -1,0 +1,1 @@
+"""Commands that insert, update and delete documents."""

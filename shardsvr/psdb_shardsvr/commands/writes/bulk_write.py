@@ -1,0 +1,304 @@
+"""`bulkWrite`, the 8.0 command: inserts, updates and deletes over several collections."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import groupby, islice
+from operator import is_, methodcaller
+from typing import Any, Final
+
+from bson.int64 import Int64
+from msgspec.structs import replace
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import MISSING, Document
+from psdb_server.arguments.fields import Field, FieldSet
+from psdb_server.arguments.namespaces import check_collection_name, split_namespace
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
+from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
+from psdb_shardsvr.commands.writes import delete as delete_command
+from psdb_shardsvr.commands.writes import update as update_command
+from psdb_shardsvr.commands.writes.insert import check_batch_size
+from psdb_shardsvr.writes.inserts import InsertRun
+from psdb_shardsvr.writes.writer import Writer, writer_of
+
+_INSERTS_TOGETHER_MAX: Final = 1024
+_DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
+
+_NAMESPACE: Final = FieldSet(
+    "bulkWrite.nsInfo",
+    (
+        Field("ns", "string", required=True),
+        Field("collectionUUID", "uuid"),
+        Field("encryptionInformation", "object"),
+    ),
+)
+_INSERT: Final = FieldSet(
+    "bulkWrite.ops",
+    (Field("insert", "int", required=True), Field("document", "object", required=True)),
+)
+_UPDATE: Final = FieldSet(
+    "bulkWrite.ops",
+    (
+        Field("update", "int", required=True),
+        Field("filter", "object", required=True),
+        Field("updateMods", "update", required=True),
+        Field("multi", "bool"),
+        Field("upsert", "bool"),
+        Field("arrayFilters", "objects"),
+        Field("hint", "hint"),
+        Field("collation", "object"),
+        Field("constants", "object"),
+        Field("sort", "object"),
+        Field("upsertSupplied", "bool, not null"),
+    ),
+)
+_DELETE: Final = FieldSet(
+    "bulkWrite.ops",
+    (
+        Field("delete", "int", required=True),
+        Field("filter", "object", required=True),
+        Field("multi", "bool"),
+        Field("hint", "hint"),
+        Field("collation", "object"),
+    ),
+)
+
+
+@dataclass(slots=True)
+class _Bulk:
+    """One bulkWrite on its way: what to do, what was done."""
+
+    request: Request
+    namespaces: list[tuple[str, str, Any]]
+    writer: Writer
+    counts: dict[str, int] = field(
+        default_factory=lambda: dict.fromkeys(
+            ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
+        )
+    )
+    rows: list[Document] = field(default_factory=list)
+
+    def on(self, index: int) -> tuple[Request, str]:
+        """Return a request for the namespace at `index`, and its collection."""
+        if type(index) not in (int, Int64) or not 0 <= index < len(self.namespaces):
+            raise MongoError(
+                Code.BAD_VALUE,
+                f"BulkWrite ops entry has an invalid nsInfo index {index}. Expected a value "
+                f"between 0 and {len(self.namespaces) - 1}.",
+            )
+        db, name, uuid = self.namespaces[index]
+        request = self.request
+        args = request.args if uuid is None else {**request.args, "collectionUUID": uuid}
+        if db != request.db or uuid is not None:
+            request = replace(request, db=db, args=args)
+        return request, name
+
+
+async def bulk_write(request: Request) -> Reply:
+    """Run the operations in order; per-operation results come as a cursor."""
+    args = request.args
+    operations = [_parsed(operation) for operation in args["ops"]]
+    check_batch_size(len(operations))
+    infos = [_NAMESPACE.parse(row) for row in args["nsInfo"]]
+    namespaces = [(*split_namespace(row["ns"]), row.get("collectionUUID")) for row in infos]
+    for db, name, _uuid in namespaces:
+        check_collection_name(db, name)
+    bulk = _Bulk(request, namespaces, writer_of(request))
+    if bulk.writer.retryable and any(row.get("multi") for row in operations):
+        raise MongoError(
+            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
+        )
+    for index in dict.fromkeys(next(iter(row.values())) for row in operations):
+        bulk.on(index)
+    await _run_all(bulk, operations)
+    return await _reply(bulk)
+
+
+def _parsed(operation: Document) -> Document:
+    """Check an operation's fields; a malformed one fails the whole command.
+
+    An insert as drivers write it is returned itself, which tells where its document's bytes are.
+    """
+    kind = next(iter(operation), "")
+    if kind == "insert" and len(operation) == 2 and type(operation[kind]) is int:
+        if type(operation.get("document")) is dict:
+            return operation
+    if kind not in _OPERATIONS:
+        raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
+    return _OPERATIONS[kind].parse(operation)
+
+
+async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
+    """Run the operations in order; inserts that follow each other in one collection together."""
+    args = bulk.request.args
+    first = 0
+    for some in _steps(operations):
+        if "insert" in some[0]:
+            await _insert(bulk, first, some)
+        else:
+            row = await _run(bulk, first, some[0])
+            if row["ok"] == 0.0 or not args.get("errorsOnly", False):
+                bulk.rows.append(row)
+        if bulk.counts["nErrors"] and (args.get("ordered", True) or bulk.writer.all_or_nothing):
+            return
+        first += len(some)
+        if first < len(operations):
+            await bulk.request.op.checkpoint(len(some))
+
+
+def _steps(operations: list[Document]) -> Iterator[list[Document]]:
+    """Yield inserts into one collection together, and each other operation alone."""
+    for space, group in groupby(operations, methodcaller("get", "insert")):
+        while some := list(islice(group, 1 if space is None else _INSERTS_TOGETHER_MAX)):
+            yield some
+
+
+async def _run(bulk: _Bulk, index: int, operation: Document) -> Document:
+    """Run one update or delete and return its row of results."""
+    kind = next(iter(operation))
+    bulk.request.op.moment = bulk.request.generic.moment  # each operation has its own time
+    try:
+        outcome = await _RUNNERS[kind](bulk, index, operation)
+    except MongoError as error:
+        if error.code in INTERRUPTION_CODES:
+            raise
+        bulk.writer.failed(error)
+        return _failed(bulk, index, error, updates=kind == "update")
+    return {"ok": 1.0, "idx": index, **outcome}
+
+
+def _failed(bulk: _Bulk, index: int, error: MongoError, *, updates: bool = False) -> Document:
+    """Count an operation's error and return its row."""
+    bulk.counts["nErrors"] += 1
+    document = error_document(error)
+    del document["codeName"], document["ok"]
+    row: Document = {"ok": 0.0, "idx": index, "n": 0}
+    if updates:
+        row["nModified"] = 0
+    return row | document
+
+
+async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
+    """Run inserts into one collection, and note the rows of those that ran."""
+    request, name = bulk.on(operations[0]["insert"])
+    args = bulk.request.args
+    run = InsertRun(
+        request,
+        name,
+        bulk.writer,
+        ordered=args.get("ordered", True),
+        validate=not args.get("bypassDocumentValidation", False),
+        first=first,
+    )
+    documents = [operation["document"] for operation in operations]
+    places = slice(first, first + len(operations))
+    raws = request.sequences.get("ops")
+    if raws is not None and all(map(is_, operations, args["ops"][places])):
+        await run.run([raw[_DOCUMENT_AT:-1] for raw in raws[places]], documents)
+    else:
+        await run.run(list(map(bson_codec.encode, documents)))
+    request.node.operations.counters.inserted(run.done, run.count)
+    bulk.counts["nInserted"] += run.count
+    errors = dict(run.errors)
+    bulk.rows += [
+        _failed(bulk, first + at, errors[at])
+        if at in errors
+        else {"ok": 1.0, "idx": first + at, "n": 1}
+        for at in (errors if args.get("errorsOnly", False) else range(run.done))
+    ]
+
+
+async def _update(bulk: _Bulk, index: int, operation: Document) -> Document:
+    request, name = bulk.on(operation["update"])
+    request.node.operations.counters.statements["update"] += 1
+    statement = {"q": operation["filter"], "u": operation["updateMods"]} | {
+        name: operation[name]
+        for name in (
+            "multi",
+            "upsert",
+            "upsertSupplied",
+            "arrayFilters",
+            "hint",
+            "collation",
+            "sort",
+        )
+        if name in operation
+    }
+    if "constants" in operation:
+        statement["c"] = operation["constants"]
+    result = await update_command.run_statement(request, name, statement, bulk.writer, index)
+    counts = bulk.counts
+    counts["nMatched"] += result.matched
+    counts["nModified"] += result.modified
+    outcome: Document = {"n": result.matched, "nModified": result.modified}
+    if result.upserted_id is not MISSING:
+        counts["nUpserted"] += 1
+        outcome["n"] = 1
+        outcome["upserted"] = {"_id": result.upserted_id}
+    return outcome
+
+
+async def _delete(bulk: _Bulk, index: int, operation: Document) -> Document:
+    request, name = bulk.on(operation["delete"])
+    request.node.operations.counters.statements["delete"] += 1
+    statement: Document = {"q": operation["filter"], "limit": 0 if operation.get("multi") else 1}
+    statement |= {key: operation[key] for key in ("hint", "collation") if key in operation}
+    deleted = await delete_command.run_statement(request, name, statement, bulk.writer, index)
+    bulk.counts["nDeleted"] += deleted
+    return {"n": deleted}
+
+
+_RUNNERS: Final[dict[str, Any]] = {"delete": _delete, "update": _update}
+_OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
+
+
+async def _reply(bulk: _Bulk) -> RawReply:
+    """Return counts and the first batch of per-operation results, as many as a reply takes."""
+    request = bulk.request
+    rows = [bson_codec.encode(row) for row in bulk.rows]
+    size = batch_size_of(request.args.get("cursor", {}), len(rows))
+    ns = "admin.$cmd.bulkWrite"
+    source = BatchSource(_once(rows))
+    cursor = Cursor(0, ns, source, request.generic.lsid)
+    batch = await cursor.batch(request.op, size) if size and rows else []
+    cursor_id = 0
+    if len(batch) < len(rows):
+        opened = request.node.cursors.register(ns, source, request.generic.lsid)
+        opened.txn_number = request.generic.transaction
+        opened.pending = cursor.pending
+        cursor_id = opened.id
+    elements = cursor_elements(cursor_id, ns, batch, b"firstBatch")
+    return RawReply(elements + document_elements(dict(bulk.counts)))
+
+
+async def _once(rows: list[bytes]) -> Any:
+    yield rows
+
+
+COMMANDS = (
+    Command(
+        "bulkWrite",
+        bulk_write,
+        (
+            Field("ops", "objects", required=True),
+            Field("nsInfo", "objects", required=True),
+            Field("ordered", "bool"),
+            Field("errorsOnly", "bool"),
+            Field("bypassDocumentValidation", "safe bool"),
+            Field("bypassEmptyTsReplacement", "bool, not null"),
+            Field("cursor", "object"),
+            Field("let", "object"),
+        ),
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
+        help="Insert, update and delete over several collections.",
+    ),
+)

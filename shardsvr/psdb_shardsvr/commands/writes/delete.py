@@ -1,0 +1,125 @@
+"""`delete`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.decimal128 import Decimal128
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.describe import text_of
+from psdb_server.arguments.fields import CHECKS, Field, FieldSet
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.replies import write_error
+from psdb_shardsvr.catalog.collections import check_uuid, name_of
+from psdb_shardsvr.commands.writes.insert import check_batch_size
+from psdb_shardsvr.maintenance import profiler
+from psdb_shardsvr.writes import deletes, selections
+from psdb_shardsvr.writes.writer import Writer, writer_of
+
+
+def _limit(value: Any, path: str) -> int:
+    """Take 0 and 1 only: a fraction that became 0 would delete everything."""
+    number = CHECKS["number"](value, path)
+    if type(number) is Decimal128:
+        number = number.to_decimal()
+    if number not in (0, 1):
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            f"The limit field in delete objects must be 0 or 1. Got {text_of(value)}",
+        )
+    return int(number)
+
+
+STATEMENT: Final = FieldSet(
+    "delete.deletes",
+    (
+        Field("q", "object", required=True),
+        Field("limit", _limit, required=True),
+        Field("collation", "object"),
+        Field("hint", "hint"),
+    ),
+)
+
+
+async def delete(request: Request) -> Reply:
+    """Run delete statements in order."""
+    name = name_of(request)
+    statements = [STATEMENT.parse(item) for item in request.args["deletes"]]
+    check_batch_size(len(statements))
+    writer = writer_of(request)
+    if writer.retryable and any(item["limit"] != 1 for item in statements):
+        raise MongoError(
+            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with limit=0"
+        )
+    ordered = request.args.get("ordered", True)
+    deleted = 0
+    errors: list[Document] = []
+    for index, statement in enumerate(statements):
+        request.node.operations.counters.statements["delete"] += 1
+        begun = profiler.mark(request.op)
+        try:
+            gone = await run_statement(request, name, statement, writer, index)
+            deleted += gone
+            profiler.note(request.op, begun, statement, {"ndeleted": gone})
+        except MongoError as error:
+            profiler.note(request.op, begun, statement, {}, error)
+            if error.code in INTERRUPTION_CODES:
+                raise
+            errors.append(write_error(index, error))
+            if writer.failed(error) or ordered:
+                break
+    reply: Document = {"n": deleted}
+    if errors:
+        reply["writeErrors"] = errors
+    return reply
+
+
+async def run_statement(
+    request: Request, name: str, statement: Document, writer: Writer, index: int
+) -> int:
+    """Run one checked statement; return how many documents it deleted."""
+    earlier = writer.result(index)
+    if earlier is not None:
+        count: int = earlier["n"]
+        return count
+    check_uuid(request, request.db, name)
+    limit = statement["limit"]
+    selection = selections.compile_selection(
+        request,
+        name,
+        statement["q"],
+        collation=statement.get("collation"),
+        hint=statement.get("hint"),
+        let=request.args.get("let"),
+        multi=limit == 0,
+    )
+    deleted, _image = await deletes.delete_statement(
+        request, name, selection, multi=limit == 0, writer=writer, index=index
+    )
+    request.node.operations.counters.documents["deleted"] += deleted
+    return deleted
+
+
+COMMANDS = (
+    Command(
+        "delete",
+        delete,
+        (
+            Field("deletes", "objects", required=True),
+            Field("ordered", "bool"),
+            Field("let", "object"),
+            # Of all write commands; they change nothing here.
+            Field("bypassDocumentValidation", "safe bool"),
+            Field("collectionUUID", "uuid"),
+            Field("bypassEmptyTsReplacement", "bool, not null"),
+        ),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
+        help="Delete documents.",
+    ),
+)

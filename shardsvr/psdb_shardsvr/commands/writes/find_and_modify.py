@@ -1,0 +1,156 @@
+"""`findAndModify`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError, error_context
+from psdb_base.values import MISSING, Document
+from psdb_query.projection import compile_projection
+from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_shardsvr.catalog.collections import name_of
+from psdb_shardsvr.writes import deletes, selections, updates
+from psdb_shardsvr.writes.selections import Selection
+from psdb_shardsvr.writes.shard_key_change import LEAVING
+from psdb_shardsvr.writes.updates import UpdateResult
+from psdb_shardsvr.writes.writer import Writer, writer_of
+
+_EXECUTION: Final = "Plan executor error during findAndModify"
+
+
+def _check(args: Document) -> None:
+    """Refuse combinations that MongoDB refuses."""
+    remove, update = args.get("remove", False), "update" in args
+    if remove and update:
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both an update and remove=true")
+    if not remove and not update:
+        raise MongoError(Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified")
+    if remove and args.get("upsert"):
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both upsert=true and remove=true ")
+    if remove and args.get("new"):
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "Cannot specify both new=true and remove=true; 'remove' always returns the deleted "
+            "document",
+        )
+    if remove and "arrayFilters" in args:
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify arrayFilters and remove=true")
+
+
+async def find_and_modify(request: Request) -> Reply:
+    """Update or remove one document and return it as it was, or as it became (`new`)."""
+    args = request.args
+    name = name_of(request)
+    _check(args)
+    selection = selections.compile_selection(
+        request,
+        name,
+        args.get("query", {}),
+        collation=args.get("collation"),
+        hint=args.get("hint"),
+        sort=args.get("sort"),
+        let=args.get("let"),
+    )
+    project = _projection(args, selection)
+    writer = writer_of(request)
+    earlier = writer.result(0)
+    if args.get("remove"):
+        return await _remove(request, name, selection, project, writer, earlier)
+    if earlier is not None:
+        result = updates.update_from_record(earlier)
+    else:
+        statement = {"u": args["update"], "arrayFilters": args.get("arrayFilters")}
+        update = updates.compile_update_statement(
+            filled_update(statement, args, request.node.clock), selection.context
+        )
+        with error_context(_EXECUTION, but=INTERRUPTION_CODES):
+            result = await updates.update_statement(
+                request,
+                name,
+                selection,
+                update,
+                multi=False,
+                upsert=args.get("upsert", False),
+                writer=writer,
+                index=0,
+                validate=not args.get("bypassDocumentValidation", False),
+                keep_images=True,
+            )
+        upserted = result.upserted_id is not MISSING
+        request.node.operations.counters.updated(result.modified, upserted=upserted)
+    reply = _update_reply(result, project, want_new=args.get("new", False))
+    return reply if result.leaving is None else {**reply, LEAVING: [result.leaving]}
+
+
+def _projection(args: Document, selection: Selection) -> Any:
+    """Compile `fields` into a function from a document or None to a document or None."""
+    spec = args.get("fields")
+    if not spec:
+        return lambda document: document
+    projection = compile_projection(spec, selection.context, selection.filter)
+    env = selection.env
+    return lambda document: None if document is None else projection.apply(document, env)
+
+
+def _update_reply(result: UpdateResult, project: Any, *, want_new: bool) -> Document:
+    if result.upserted_id is not MISSING:
+        return {
+            "lastErrorObject": {"n": 1, "updatedExisting": False, "upserted": result.upserted_id},
+            "value": project(result.after) if want_new else None,
+        }
+    return {
+        "lastErrorObject": {"n": result.matched, "updatedExisting": result.matched > 0},
+        "value": project(result.after if want_new else result.before),
+    }
+
+
+async def _remove(
+    request: Request,
+    name: str,
+    selection: Selection,
+    project: Any,
+    writer: Writer,
+    earlier: Document | None,
+) -> Document:
+    if earlier is not None:
+        count, image = earlier["n"], earlier.get("before")
+    else:
+        with error_context(_EXECUTION, but=INTERRUPTION_CODES):
+            count, image = await deletes.delete_statement(
+                request, name, selection, multi=False, writer=writer, index=0, keep_image=True
+            )
+        request.node.operations.counters.documents["deleted"] += count
+    return {"lastErrorObject": {"n": count}, "value": project(image)}
+
+
+_FIELDS = (
+    Field("query", "object"),
+    Field("fields", "object"),
+    Field("sort", "object"),
+    Field("hint", "hint"),
+    Field("collation", "object"),
+    Field("arrayFilters", "objects"),
+    Field("remove", "safe bool"),
+    Field("update", "update"),
+    Field("upsert", "safe bool"),
+    Field("new", "safe bool"),
+    Field("bypassDocumentValidation", "safe bool"),
+    Field("bypassEmptyTsReplacement", "bool, not null"),
+    Field("let", "object"),
+)
+
+COMMANDS = (
+    Command(
+        "findAndModify",
+        find_and_modify,
+        _FIELDS,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
+        help="Update or remove one document and return it.",
+    ),
+)

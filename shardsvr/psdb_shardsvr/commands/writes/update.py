@@ -1,0 +1,176 @@
+"""`update`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import MISSING, Document
+from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.fields import Field, FieldSet
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.replies import write_error
+from psdb_shardsvr.catalog.collections import check_uuid, name_of
+from psdb_shardsvr.commands.writes.insert import check_batch_size
+from psdb_shardsvr.maintenance import profiler
+from psdb_shardsvr.writes import selections, updates
+from psdb_shardsvr.writes.shard_key_change import LEAVING
+from psdb_shardsvr.writes.updates import UpdateResult
+from psdb_shardsvr.writes.writer import Writer, writer_of
+
+STATEMENT: Final = FieldSet(
+    "update.updates",
+    (
+        Field("q", "object", required=True),
+        Field("u", "update", required=True),
+        Field("c", "object"),
+        Field("multi", "bool"),
+        Field("upsert", "bool"),
+        Field("upsertSupplied", "bool, not null"),
+        Field("collation", "object"),
+        Field("arrayFilters", "objects"),
+        Field("hint", "hint"),
+        Field("sort", "object"),
+    ),
+)
+
+
+async def update(request: Request) -> Reply:
+    """Run update statements in order."""
+    name = name_of(request)
+    statements = [STATEMENT.parse(item) for item in request.args["updates"]]
+    check_batch_size(len(statements))
+    for statement in statements:
+        check_stages(statement["u"])
+    writer = writer_of(request)
+    if writer.retryable and any(item.get("multi") for item in statements):
+        raise MongoError(
+            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
+        )
+    ordered = request.args.get("ordered", True)
+    matched = modified = 0
+    upserted: list[Document] = []
+    leaving: list[Document] = []
+    errors: list[Document] = []
+    for index, statement in enumerate(statements):
+        request.node.operations.counters.statements["update"] += 1
+        begun = profiler.mark(request.op)
+        try:
+            result = await run_statement(request, name, statement, writer, index)
+        except MongoError as error:
+            profiler.note(request.op, begun, statement, {}, error)
+            if error.code in INTERRUPTION_CODES:
+                raise
+            errors.append(write_error(index, error))
+            if writer.failed(error) or ordered:
+                break
+            continue
+        if begun is not None:
+            profiler.note(request.op, begun, statement, _counts(result))
+        matched += result.matched
+        modified += result.modified
+        if result.upserted_id is not MISSING:
+            upserted.append({"index": index, "_id": result.upserted_id})
+        if result.leaving is not None:
+            leaving.append(result.leaving)
+    reply: Document = {"n": matched + len(upserted), "nModified": modified}
+    if upserted:
+        reply["upserted"] = upserted
+    if leaving:
+        reply[LEAVING] = leaving
+    if errors:
+        reply["writeErrors"] = errors
+    return reply
+
+
+def _counts(result: UpdateResult) -> Document:
+    upserted = result.upserted_id is not MISSING
+    return {
+        "nMatched": result.matched,
+        "nModified": result.modified,
+        "nUpserted": int(upserted),
+        **({"upsert": True} if upserted else {}),
+    }
+
+
+def check_stages(update: Any) -> None:
+    """Raise 40324 for an update pipeline with a stage that does not exist.
+
+    MongoDB looks at the names before it begins, so this fails the whole command.
+    """
+    if type(update) is not list:
+        return
+    from psdb_query.stages.table import find_stage
+
+    for stage in update:
+        if type(stage) is dict and len(stage) == 1:
+            find_stage(next(iter(stage)))
+
+
+async def run_statement(
+    request: Request, name: str, statement: Document, writer: Writer, index: int
+) -> UpdateResult:
+    """Run one checked statement, or return what it did the first time."""
+    earlier = writer.result(index)
+    if earlier is not None:
+        return updates.update_from_record(earlier)
+    check_uuid(request, request.db, name)
+    let = request.args.get("let")
+    multi = statement.get("multi", False)
+    if multi and statement.get("sort"):
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify sort with multi=true")
+    selection = selections.compile_selection(
+        request,
+        name,
+        statement["q"],
+        collation=statement.get("collation"),
+        hint=statement.get("hint"),
+        sort=statement.get("sort"),
+        let=let,
+        variables=tuple(statement.get("c", ())),
+        multi=multi,
+    )
+    selection.env.update(statement.get("c", {}))
+    compiled = updates.compile_update_statement(
+        filled_update(statement, request.args, request.node.clock), selection.context
+    )
+    if multi and compiled.kind == "replacement":
+        raise MongoError(
+            Code.FAILED_TO_PARSE, "multi update is not supported for replacement-style update"
+        )
+    result = await updates.update_statement(
+        request,
+        name,
+        selection,
+        compiled,
+        multi=multi,
+        upsert=statement.get("upsert", False),
+        writer=writer,
+        index=index,
+        validate=not request.args.get("bypassDocumentValidation", False),
+    )
+    upserted = result.upserted_id is not MISSING
+    request.node.operations.counters.updated(result.modified, upserted=upserted)
+    return result
+
+
+COMMANDS = (
+    Command(
+        "update",
+        update,
+        (
+            Field("updates", "objects", required=True),
+            Field("ordered", "bool"),
+            Field("bypassDocumentValidation", "safe bool"),
+            Field("collectionUUID", "uuid"),
+            Field("bypassEmptyTsReplacement", "bool, not null"),
+            Field("let", "object"),
+        ),
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
+        help="Update documents.",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Concurrency control for writes: admission, the fsync lock, session checkout, `wtimeout`."""

@@ -1,0 +1,1 @@
+"""Recoverable coordinators for multi-phase operations that span servers."""

@@ -1,0 +1,1 @@
+"""Data movement between shards: chunk migration, `movePrimary` and range deletion."""

@@ -1,0 +1,113 @@
+"""A database that moves to another primary shard, on the one that has it.
+
+Its collections that are not sharded are copied while its section is closed. They are dropped here
+before that opens, if the move was committed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog.collections import dropped
+from psdb_shardsvr.sharding import documents as names
+from psdb_store.records.collection import Collection
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.sharding.state import ShardingState
+
+Tell: TypeAlias = Callable[[Document], Awaitable[Document]]
+"""Runs a command on the shard that the database moves to."""
+_BATCH_DOCUMENTS: Final = 1000
+_BATCH_BYTES: Final = 4 * 1024 * 1024
+
+
+async def clone_database(state: ShardingState, op: Operation, args: Document) -> None:
+    """Copy the collections that are not sharded; nothing of them is written meanwhile."""
+    from psdb_shardsvr.migration.donor import session_parts
+
+    identifier, db = args["id"], args["database"]
+    section = state.sections.closed.get(db)
+    if section is None:
+        raise MongoError(
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{db} may be written to: it cannot be copied"
+        )
+    section.busy += 1
+    try:
+        tell = partial(state.hand_over, args["toHost"])
+        sharded = args["sharded"]
+        command: Document = {"_shardsvrArrive": 1, "id": identifier, "database": db}
+        await tell({**command, "step": "begin", "sharded": sharded})
+        cloned = [one for one in state.member.engine.collections(db) if one.ns not in sharded]
+        for rows in await session_parts(state.member):  # a write retried there was done here
+            await tell(
+                {"_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows}
+            )
+            op.check()
+        for collection in cloned:
+            await _clone(op, tell, identifier, collection)
+        await tell({**command, "step": "end"})
+        spec = state.records.find(names.COORDINATORS, identifier)
+        if spec is None:
+            raise MongoError(
+                Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this move of database {db} was given up"
+            )
+        moved = [{"ns": one.ns, "uuid": one.uuid} for one in cloned]
+        await state.records.write(put=[(names.COORDINATORS, {**spec, "cloned": moved})])
+    finally:
+        section.busy -= 1
+
+
+async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collection) -> None:
+    await tell(
+        {
+            "_shardsvrMakePart": 1,
+            "id": identifier,
+            "ns": collection.ns,
+            "uuid": collection.uuid,
+            "options": collection.options,
+            "indexes": [index.spec for name, index in collection.indexes.items() if name != "_id_"],
+        }
+    )
+    after: int | None = None
+    while not collection.is_view:
+        records = collection.scan(after, _BATCH_DOCUMENTS)
+        if not records:
+            break
+        size, raws = 0, []
+        for record in records:
+            raws.append(record.raw)
+            after, size = record.rid, size + len(record.raw)
+            if size > _BATCH_BYTES:
+                break
+        await tell(
+            {
+                "_shardsvrTakeCopies": 1,
+                "id": identifier,
+                "ns": collection.ns,
+                "documents": Binary(b"".join(raws)),
+            }
+        )
+        await op.checkpoint(len(raws))
+
+
+async def drop_what_has_left(
+    state: ShardingState, identifier: Any, database: Document | None
+) -> None:
+    """Drop the collections that were copied, when the database has another primary shard now."""
+    spec = state.records.find(names.COORDINATORS, identifier)
+    if database is None or database["primary"] == state.member.shard_name or spec is None:
+        return
+    engine = state.member.engine
+    for row in spec.get("cloned", ()):
+        db, _, name = row["ns"].partition(".")
+        collection = engine.collection(db, name)
+        if collection is not None and bytes(collection.uuid) == bytes(row["uuid"]):
+            await state.member.cursors.fail(row["ns"], dropped(collection))
+            await state.member.catalog(engine.drop_collection(collection, "migration"))

@@ -1,0 +1,489 @@
+"""The donor's side of a migration: it drives the other two.
+
+Phases of the coordinator document, each logged and committed before the next step:
+
+- `cloning`: the recipient holds copies under a pending range deletion. A donor that recovers
+  fences: it is aborted.
+- `section`: writes and versioned reads of the collection wait; the commit may have been sent. A
+  donor that recovers keeps the section closed, fences, and takes the outcome.
+
+Invariants: the config server decides, once for each migration id: a commit and a fence exclude
+each other. The new ownership, the range deletion and the end of the coordinator are one entry.
+The recipient owns nothing before the commit; its pending range deletion covers all copies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import accumulate, islice
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+
+from bson.binary import Binary
+from bson.int64 import Int64
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import SessionId
+from psdb_base.values import Document
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES
+from psdb_shardsvr.coordination.coordinator import Kind, Phase
+from psdb_shardsvr.migration import outcomes
+from psdb_shardsvr.migration.cloning import records_in, size_of
+from psdb_shardsvr.migration.recipient import NOT_UNDER_WAY
+from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.critical_sections import SectionHolder
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_store.log.entry import LogEntry
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+from psdb_store.records.sessions import Run
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+    from psdb_shardsvr.sharding.state import ShardingState
+
+_BATCH_BYTES: Final = 4 * 1024 * 1024
+_BATCH_DOCUMENTS: Final = 4096
+_LOG_SLICE: Final = 1000
+_CATCH_UP_ENTRIES: Final = 200
+_CATCH_UP_ROUNDS: Final = 50
+_RETRY_SECONDS: Final = 0.5
+_WRITERS_SECONDS: Final = 5.0
+"""How long all other requests wait for multi-document writes that run when the section closes."""
+
+
+_SessionRow: TypeAlias = tuple[SessionId, int, list[Run]]
+"""A session, its number, what its statements answered."""
+
+T = TypeVar("T")
+
+
+class Part:
+    """What is given away: a range of a collection, as this shard owns it.
+
+    Attributes:
+        collection: The collection here.
+        own: What the shard owned of it when this was looked up.
+        low: The range's first key.
+        high: The key behind its last.
+
+    """
+
+    __slots__ = ("collection", "high", "low", "own")
+
+    def __init__(self, collection: Collection, own: Ownership, bounds: Document) -> None:
+        self.collection = collection
+        self.own = own
+        self.low, self.high = (own.pattern.bound_key(bounds[side]) for side in ("min", "max"))
+
+    def holds(self, document: Document) -> bool:
+        """Tell whether a document lies in the range."""
+        return self.low <= self.own.pattern.key(document) < self.high
+
+
+class MigrationSource(SectionHolder):
+    """One migration away from this shard.
+
+    Its document is what the config server asked for: `_id` (the migration's id), `ns`, `range`,
+    `toShard`, `toHost` and more.
+    """
+
+    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
+        super().__init__(member, kind, document, is_new=is_new)
+        self.id: Binary = document["_id"]
+        self.counts = {"cloned": 0, "clonedBytes": 0, "catchup": 0}
+        self.result = {"counts": self.counts}
+        self._part: Part
+        self._at = 0
+        self._unpin: Callable[[], None] | None = None
+
+    async def run(self) -> None:
+        """Carry the migration out, or learn how it ended that another primary has begun."""
+        try:
+            await super().run()
+        finally:
+            if self._unpin is not None:
+                self._unpin()
+
+    def fail(self, error: Exception) -> None:
+        """Tell those who wait, and the log."""
+        if not self.answer.done():
+            self.state.log.warning(23899, "Migration failed", namespace=self.ns, error=str(error))
+        super().fail(error)
+
+    # -- phases ------------------------------------------------------------------------------------
+
+    async def look_up(self) -> bool:
+        """See that the range is here, and not too large."""
+        self._part = await self._look_up()
+        await self._check_size(self._part)
+        return True
+
+    async def clone(self) -> None:
+        """Have the recipient take copies, until little is left; then close the section."""
+        engine, part = self.member.engine, self._part
+        self._at = engine.commit_index
+        self._unpin = engine.log_reader.pin(self._at)
+        await self._start_recipient(part)
+        await self._clone(part)
+        await self._catch_up(part)
+        self.close_section()
+        with self._opened_on_error():
+            await self.writers_end(_WRITERS_SECONDS)
+            if self.state.ownership(self.ns) is not part.own:
+                self._check()
+
+    async def hand_over(self) -> None:
+        """Send the rest, have the config server commit, take the outcome over.
+
+        Nothing of the collection is written meanwhile.
+        """
+        with self._opened_on_error():  # nobody else commits it
+            await self._send_changes(self._part, self.member.engine.log_end)
+            await self._commit()
+        await self._take_over()
+
+    async def learn_outcome(self) -> None:
+        """Fence the migration: it is given up, unless it turns out to be committed."""
+        committed = (
+            await outcomes.fence(self.state, self.id) == "committed"
+            if self.is_new
+            else await is_committed(self.state, self.document)
+        )
+        if committed:
+            await self._take_over()
+            return
+        self.open_section()
+        self.state.service.spawn(tell_recipient(self.state, self.document, committed=False))
+
+    async def _take_over(self) -> None:
+        """Learn what is owned now that the migration is committed; open the section."""
+        await finish(self.state, self.document)
+        self.open_section()
+        await tell_recipient(self.state, self.document, committed=True)
+
+    @contextmanager
+    def _opened_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except MongoError:
+            self.open_section()
+            raise
+
+    # -- what is given away ------------------------------------------------------------------------
+
+    async def _look_up(self) -> Part:
+        """Find what is to be given away; this shard may not have heard yet that it owns it."""
+        try:
+            return self._check()
+        except MongoError:
+            await self.state.refresh(self.ns)
+            return self._check()
+
+    def _check(self) -> Part:
+        db, _, name = self.ns.partition(".")
+        own = self.state.ownership(self.ns)
+        collection = self.member.engine.collection(db, name)
+        if own is None or collection is None or bytes(own.row["uuid"]) != self.document["uuid"]:
+            raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Namespace {self.ns} is not sharded here")
+        part = Part(collection, own, self.document["range"])
+        if not own.ranges.covers(part.low, part.high):
+            raise MongoError(
+                Code.CONFLICTING_OPERATION_IN_PROGRESS,
+                f"this shard does not own all of the range to be moved of {self.ns}",
+            )
+        return part
+
+    async def _check_size(self, part: Part) -> None:
+        """Refuse a chunk that is too large to be moved."""
+        limit = self.document.get("bytesMax")
+        if limit is None or self.document.get("forceJumbo"):
+            return
+        if part.collection.data_size_bytes <= limit:
+            return
+        size, _count = await size_of(
+            part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint, enough=limit
+        )
+        if size > limit:
+            raise MongoError(
+                Code.CHUNK_TOO_BIG,
+                f"Cannot move chunk: the maximum number of bytes for a chunk is {limit}",
+            )
+
+    # -- copying -----------------------------------------------------------------------------------
+
+    async def _to_recipient(self, command: Document) -> Document:
+        try:
+            return await self.state.hand_over(self.document["toHost"], command)
+        except MongoError as error:
+            # Its code would be taken for this shard's own.
+            lost = error.code in RETRYABLE_CODES or error.code == NOT_UNDER_WAY
+            raise MongoError(
+                Code.OPERATION_FAILED if lost else error.code,
+                f"moveChunk failed to engage TO-shard in the data transfer: {error}",
+                extra={"recipientLost": True} if lost else error.extra,
+            ) from error
+
+    async def _start_recipient(self, part: Part) -> None:
+        collection, own = part.collection, part.own
+        indexes = [index.spec for name, index in collection.indexes.items() if name != "_id_"]
+        await self._to_recipient(
+            {
+                "_shardsvrReceiveStart": 1,
+                "id": self.id,
+                "ns": self.ns,
+                "uuid": collection.uuid,
+                "options": collection.options,
+                "indexes": indexes,
+                "key": own.pattern.spec,
+                "range": self.document["range"],
+                "fromShard": self.member.shard_name,
+                "epoch": own.version.epoch,
+                "timestamp": own.version.timestamp,
+            }
+        )
+        await self._send([], [], await session_rows(self.member))
+
+    async def _send(
+        self, records: list[Record], removed: list[Any], sessions: list[_SessionRow]
+    ) -> None:
+        """Send changes, in several messages where one would be too large.
+
+        The recipient serves nothing of it before it has all, so the order does not matter.
+        """
+        rids = (record.rid for record in records)
+        for raws in _by_size([record.raw for record in records], len):
+            fields: Document = {"documents": Binary(b"".join(raws))}
+            if self._part.collection.is_timeseries:  # measurements are known by their numbers
+                fields["origins"] = list(islice(rids, len(raws)))
+            await self._send_one(**fields)
+        removals = [{"_id": one} for one in removed]
+        for removal in _by_size(removals, lambda one: len(bson_codec.encode(one))):
+            await self._send_one(removed=removal)
+        for rows in _by_size(sessions, _session_bytes):
+            await self._send_one(sessions=[_session_document(*row) for row in rows])
+
+    async def _send_one(self, **fields: Any) -> None:
+        nothing: Document = {"documents": Binary(b""), "removed": [], "sessions": []}
+        await self._to_recipient({"_shardsvrReceiveBatch": 1, "id": self.id, **nothing, **fields})
+
+    async def _clone(self, part: Part) -> None:
+        copies: list[Record] = []
+        size = 0
+        async for records in records_in(
+            part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint
+        ):
+            copies += records
+            size += sum([len(record.raw) for record in records])
+            if size > _BATCH_BYTES or len(copies) >= _BATCH_DOCUMENTS:
+                await self._send_clones(copies, size)
+                copies, size = [], 0
+        if copies:
+            await self._send_clones(copies, size)
+
+    async def _send_clones(self, copies: list[Record], size: int) -> None:
+        await self._send(copies, [], [])
+        self.counts["cloned"] += len(copies)
+        self.counts["clonedBytes"] += size
+        self.op.check()
+
+    async def _catch_up(self, part: Part) -> None:
+        """Send what has changed since, until little is left."""
+        for _ in range(_CATCH_UP_ROUNDS):
+            end = self.member.engine.log_end
+            sent = end - self._at
+            await self._send_changes(part, end)
+            if sent < _CATCH_UP_ENTRIES:
+                return
+
+    async def _send_changes(self, part: Part, end: int) -> None:
+        """Send the changes of the log's entries up to `end`."""
+        engine = self.member.engine
+        await engine.committed(end)
+        while self._at < end:
+            entries = await engine.log_reader.read(self._at, min(_LOG_SLICE, end - self._at))
+            if not entries:
+                break
+            self._at = entries[-1].index
+            copies, removed, sessions = self._changes(part, entries)
+            if copies or removed or sessions:
+                await self._send(copies, removed, sessions)
+                self.counts["catchup"] += len(copies) + len(removed)
+            await self.op.checkpoint(len(entries))
+
+    def _changes(
+        self, part: Part, entries: list[LogEntry]
+    ) -> tuple[list[Record], list[Any], list[_SessionRow]]:
+        """Collect the documents that entries changed, as they are now."""
+        touched: dict[bytes, Any] = {}
+        sessions: list[_SessionRow] = []
+        collection = part.collection
+        uuid = bytes(collection.uuid)
+        for entry in entries:
+            if entry.kind == "prepare":
+                continue  # nothing has changed yet
+            lsid, number = entry.lsid, entry.txn_number
+            if lsid is not None and number is not None:
+                sessions.append((lsid, number, entry.runs))
+            for effect in entry.effects:
+                if effect.uuid == uuid and effect.op in "iud":
+                    key = effect.document_key
+                    touched[collection.key_of(key, effect.rid)] = (
+                        effect.rid if collection.is_timeseries else key.get("_id")
+                    )
+        copies: list[Record] = []
+        removed: list[Any] = []
+        for id_key, identifier in touched.items():
+            record: Record | None = collection.by_id(id_key)
+            if record is not None and part.holds(record.document()):
+                copies.append(record)
+            else:
+                removed.append(identifier)
+        return copies, removed, sessions
+
+    # -- the end -----------------------------------------------------------------------------------
+
+    async def _commit(self) -> None:
+        """Ask for the commit; an answer that does not come is found out by the fence."""
+        try:
+            await self.state.config.command(
+                "admin",
+                {
+                    "_configsvrCommitMigration": 1,
+                    "id": self.id,
+                    "ns": self.ns,
+                    "uuid": Binary(self.document["uuid"], 4),
+                    "range": self.document["range"],
+                    "fromShard": self.member.shard_name,
+                    "toShard": self.document["toShard"],
+                },
+            )
+        except MongoError as error:
+            if await outcomes.fence(self.state, self.id) == "aborted":
+                raise MongoError(
+                    Code.OPERATION_FAILED, f"the migration was not committed: {error}"
+                ) from error
+
+
+async def session_rows(member: Member) -> list[_SessionRow]:
+    """Return what all sessions have done, once that is committed.
+
+    A recipient keeps it even where the move fails, and answers retries by it: a write that was
+    undone here would be acknowledged there.
+    """
+    rows = [
+        (lsid, record.txn_number, record.runs)
+        for lsid, record in member.engine.sessions.snapshot().items()
+    ]
+    await member.engine.committed(member.engine.log_end)
+    return rows
+
+
+async def session_parts(member: Member) -> Iterator[list[Document]]:
+    """Give what all sessions have done, as a recipient notes it, in messages of bounded size."""
+    parts = _by_size(await session_rows(member), _session_bytes)
+    return ([_session_document(*row) for row in rows] for rows in parts)
+
+
+def _session_bytes(row: _SessionRow) -> int:
+    return sum(len(run[2]) for run in row[2])
+
+
+def _session_document(lsid: SessionId, number: int, runs: list[Run]) -> Document:
+    return {
+        "lsid": lsid.value,
+        "txnNumber": Int64(number),
+        "statements": [
+            {"first": first, "last": last, "result": bson_codec.decode(raw)}
+            for first, last, raw in runs
+        ],
+    }
+
+
+def _by_size(items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Yield the items in lists of not much more than a batch's bytes."""
+    sums, start = list(accumulate(map(size_of, items), initial=0)), 0
+    while start < len(items):
+        end = max(start + 1, bisect_right(sums, sums[start] + _BATCH_BYTES) - 1)
+        yield items[start:end]
+        start = end
+
+
+async def is_committed(state: ShardingState, spec: Document) -> bool:
+    """Tell, for ever, how a migration ended whose donor was lost.
+
+    An outcome may have been forgotten since. What is owned does not change any more once the
+    fence is there, so it tells as well: a range that is not given away is owned.
+    """
+    if await outcomes.fence(state, spec["_id"]) == "committed":
+        return True
+    while True:
+        try:
+            row = (await state.news_of(spec["ns"])).get("ownership")
+            break
+        except MongoError:
+            await asyncio.sleep(_RETRY_SECONDS)
+    if row is None:
+        return False
+    own = Ownership(row)
+    low, high = (own.pattern.bound_key(spec["range"][side]) for side in ("min", "max"))
+    return bytes(own.row["uuid"]) == spec["uuid"] and not own.ranges.covers(low, high)
+
+
+async def finish(state: ShardingState, spec: Document) -> None:
+    """Take over the outcome of a migration that is committed, in one entry."""
+    ns, member = spec["ns"], state.member
+    while True:
+        try:
+            reply = await state.news_of(ns)
+            break
+        except MongoError:
+            await asyncio.sleep(_RETRY_SECONDS)
+    await state.records.ready()
+    task: Document = {
+        "_id": spec["_id"],
+        "nss": ns,
+        "collectionUuid": Binary(spec["uuid"], 4),
+        "donorShardId": member.shard_name,
+        "range": spec["range"],
+        "keyPattern": spec["keyPattern"],
+        "whenToClean": "delayed",
+        "timestamp": member.clock.tick(),
+    }
+    engine = member.engine
+    with engine.unit() as unit:
+        state.note_ownership(unit, ns, reply.get("ownership"))
+        state.records.put(unit, names.DELETIONS, task)
+        state.records.remove(unit, names.COORDINATORS, spec["_id"])
+        unit.commit()
+    await engine.committed(engine.log_end)
+    state.wake.set()
+
+
+async def tell_recipient(state: ShardingState, spec: Document, *, committed: bool) -> None:
+    """Tell the outcome; a recipient that does not hear it finds it out by itself."""
+    try:
+        await state.hand_over(
+            spec["toHost"],
+            {"_shardsvrReceiveEnd": 1, "id": spec["_id"], "ns": spec["ns"], "committed": committed},
+        )
+    except MongoError as error:
+        state.log.warning(
+            5899113, "The recipient was not told a migration's outcome", error=str(error)
+        )
+
+
+MOVE_RANGE = Kind(
+    "moveRange",
+    "MoveChunk",
+    names.COORDINATORS,
+    (
+        Phase("cloning", MigrationSource.clone, undo=MigrationSource.learn_outcome, attempts=1),
+        Phase("section", MigrationSource.hand_over, undo=MigrationSource.learn_outcome, attempts=1),
+    ),
+    begin=MigrationSource.look_up,
+    make=MigrationSource,
+)

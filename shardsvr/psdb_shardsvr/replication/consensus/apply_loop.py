@@ -1,0 +1,84 @@
+"""Applying what is committed, without keeping clients from their turns."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from psdb_base.errors import MongoError
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.consensus.driver import Driver
+
+APPLY_ENTRIES: Final = 128
+"""A follower applies so many entries between two turns of the loop."""
+
+
+class ApplyLoop:
+    """Has the engine follow the core's commit index.
+
+    A leader's state has the entries already, so all go at once; another's takes a slice a turn, and
+    an index is built in slices before the entry that brings it is applied.
+
+    Attributes:
+        committed: The core's commit index.
+
+    """
+
+    def __init__(self, driver: Driver, committed: int) -> None:
+        self.committed = committed
+        self._driver = driver
+        self._building: asyncio.Task[None] | None = None
+
+    def advance(self, index: int) -> None:
+        """Take note that the core has committed more."""
+        self.committed = max(self.committed, index)
+
+    def run(self) -> None:
+        """Apply what may be applied in this turn."""
+        driver, engine = self._driver, self._driver.engine
+        if driver.storage.is_busy or self._building is not None or driver.is_closed:
+            return
+        target = self.committed
+        if target <= engine.commit_index:
+            return
+        if driver.noop_index == 0:
+            if not driver.applies():
+                return
+            target = min(target, engine.commit_index + APPLY_ENTRIES)
+            applier = engine.state.applier
+            build = applier.next_build(target)
+            if build == applier.applied.index + 1 == engine.commit_index + 1:
+                self._building = asyncio.get_running_loop().create_task(self._build(build))
+                return
+            target = target if build is None else build - 1
+            if target <= engine.commit_index:
+                return
+        engine.raft_log.advance_commit(target)
+        if engine.commit_index < self.committed:
+            asyncio.get_running_loop().call_soon(self.run)
+        driver.on_progress()
+        driver.schedule()
+
+    async def _build(self, index: int) -> None:
+        """Build the index that an entry brings, in slices; then apply the entry."""
+        driver, engine = self._driver, self._driver.engine
+        try:
+            await engine.state.applier.prepare_build(engine.options.slice_documents)
+        except MongoError as error:
+            # Applying the entry fails in the same way, and says what that means for the store.
+            driver.log.bind(component="INDEX").error(
+                7200004, "Cannot build an index", error=str(error)
+            )
+        finally:
+            self._building = None
+        if driver.is_closed or driver.engine is not engine:
+            return
+        if engine.commit_index + 1 == index <= self.committed:
+            engine.raft_log.advance_commit(index)
+        self.run()
+
+    def cancel(self) -> None:
+        """Give up the index that is being built."""
+        if self._building is not None and self._building is not asyncio.current_task():
+            self._building.cancel()

@@ -1,0 +1,69 @@
+"""Sending the core's messages with the lines of the log that they bring."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING
+
+from psdb_base.errors import MongoError
+from psdb_raft.messages import Append, Message
+from psdb_shardsvr.replication.consensus.raft_config import with_configs
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.consensus.driver import Driver
+
+
+class LogSender:
+    """Each peer gets its messages in order, also while lines of some are read from the disk."""
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self._queues: dict[str, deque[Message]] = {}
+
+    def send(self, message: Message) -> None:
+        """Send a message, with its lines if it brings any."""
+        queue = self._queues.get(message.to)
+        if queue is not None:
+            queue.append(message)
+        elif type(message) is Append and message.last_index > message.previous_index:
+            lines = self._driver.engine.journal.recent(message.previous_index, message.last_index)
+            if lines is not None:
+                self._driver.send(with_configs(message, lines), lines)
+                return
+            self._queues[message.to] = deque([message])
+            asyncio.get_running_loop().create_task(self._drain(message.to))
+        else:
+            self._driver.send(message, [])
+
+    async def _drain(self, to: str) -> None:
+        """Send a peer's messages in order while lines of some have to be read from the disk."""
+        queue = self._queues[to]
+        try:
+            while queue and not self._driver.is_closed:
+                message = queue.popleft()
+                lines: list[bytes] = []
+                if type(message) is Append and message.last_index > message.previous_index:
+                    found = await self._read(message)
+                    if found is None:
+                        continue
+                    lines = found
+                    message = with_configs(message, lines)
+                self._driver.send(message, lines)
+        finally:
+            del self._queues[to]
+
+    async def _read(self, message: Append) -> list[bytes] | None:
+        """Read a message's lines; None when the log they were of is another one now."""
+        after, last = message.previous_index, message.last_index
+        unpin = self._driver.engine.log_reader.pin(after)
+        try:
+            lines = await self._driver.engine.journal.read(after, last - after, last)
+        except (MongoError, OSError) as error:
+            self._driver.log.error(7200003, "Cannot read the log for a member", error=str(error))
+            return None
+        finally:
+            unpin()
+        if self._driver.core.term != message.term or len(lines) != last - after:
+            return None
+        return lines

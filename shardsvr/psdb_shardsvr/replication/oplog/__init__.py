@@ -1,0 +1,1 @@
+"""The replicated log presented as MongoDB's oplog."""

@@ -1,0 +1,181 @@
+"""Commands that write, on a replica set: executed at once, answered when the log is committed.
+
+An answer stands for the term in which the command ran: if the primary stepped down meanwhile, what
+it did may be undone, and the client is told so instead (11602, which drivers retry).
+
+An entry that is committed proves that its primary was in office. A command that appends none has no
+such proof: a primary that is deposed and does not know it would say "no such transaction" or "done
+already" of what its successor has. Where others act on such an answer for good, the set is asked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from copy import copy
+from typing import TYPE_CHECKING, Any, Final
+
+from bson.int64 import Int64
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.command import Reply, Request
+from psdb_server.dispatch.middleware import Run
+from psdb_server.sessions.transactions import ENDING
+from psdb_shardsvr.concurrency.write_timeout import WriteTimeout, WriteTimeoutError
+from psdb_shardsvr.replication.states import not_primary
+from psdb_shardsvr.replication.write_replies import answer, with_failure
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.member import Member
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+_MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting"})
+"""Routes: the shards refuse who comes with old ones."""
+
+
+async def execute(member: Member, replica_set: ReplicaSet, request: Request, run: Run) -> Reply:
+    """Run a command that writes and wait for its write concern."""
+    term, log_end = member.engine.writer.term, member.engine.log_end
+    failed: MongoError | None = None
+    reply: Any = None
+    concern = member.write_concern(request)
+    limit = _write_timeout(concern)
+    try:
+        work = run(request)
+        reply = await (work if limit is None else limit.run(member, work))
+    except MongoError as error:
+        failed = error
+    except WriteTimeoutError:
+        return _unfinished(replica_set, request, concern, term)
+    has_proof = member.engine.log_end > log_end  # now: what comes later is not waited for
+    failure = await settle(member, replica_set, concern, term, limit)
+    if failure is None and not has_proof and _is_final(request.command.name):
+        failure = await _confirm_office(replica_set, concern, limit)
+    if failed is not None:
+        raise failed if failure is None else _with_both(failed, failure)
+    return with_failure(answer(request, reply, concern), failure)
+
+
+def _is_final(name: str) -> bool:
+    """Tell whether who sends a command takes its answer for the whole set's last word."""
+    return name in ENDING or (name.startswith("_") and name not in _MAY_BE_STALE)
+
+
+async def _confirm_office(
+    replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
+) -> Document | None:
+    from psdb_shardsvr.replication import write_concern as concerns
+
+    try:
+        async with asyncio.timeout(None if limit is None else limit.left):
+            await replica_set.waiters.linearize()
+    except TimeoutError:
+        return concerns.timed_out(concern)
+    return None
+
+
+def _write_timeout(concern: Document) -> WriteTimeout | None:
+    timeout_ms = int(concern.get("wtimeout", 0)) if concern else 0
+    return WriteTimeout(timeout_ms / 1000) if timeout_ms > 0 else None
+
+
+def _unfinished(replica_set: ReplicaSet, request: Request, concern: Document, term: int) -> Reply:
+    """Answer a command that goes on, since what it waits for was not committed in time.
+
+    Counts say what was surely done by now: nothing.
+    """
+    from psdb_shardsvr.replication import write_concern as concerns
+
+    replica_set.waiters.check_term(term)
+    replica_set.waiters.check_running()
+    # It has its answer: neither the end of its client nor that of its time ends what is left.
+    request.op.connection = request.op.deadline = None
+    assert replica_set.config is not None
+    failure = concerns.unsatisfiable(replica_set.config, concern) or concerns.timed_out(concern)
+    return with_failure(_nothing_done(request), failure)
+
+
+def _nothing_done(request: Request) -> Document:
+    name = request.command.name
+    if name == "bulkWrite":
+        counts = dict.fromkeys(_BULK_COUNTS, 0)
+        return {"cursor": _empty_cursor("admin.$cmd.bulkWrite"), **counts}
+    if name == "aggregate":
+        target = request.target if type(request.target) is str else "$cmd.aggregate"
+        return {"cursor": _empty_cursor(f"{request.db}.{target}")}
+    return {key: copy(value) for key, value in _NOTHING_DONE.get(name, {}).items()}
+
+
+def _empty_cursor(ns: str) -> Document:
+    return {"id": Int64(0), "firstBatch": [], "ns": ns}
+
+
+_BULK_COUNTS: Final = ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted")
+_NOTHING_DONE: Final[dict[str, Document]] = {
+    "insert": {"n": 0},
+    "update": {"n": 0, "nModified": 0},
+    "delete": {"n": 0},
+    "findAndModify": {"lastErrorObject": {"n": 0, "updatedExisting": False}, "value": None},
+}
+
+
+def _with_both(error: MongoError, failure: Document) -> MongoError:
+    """Return the error of a command that failed, and whose wait for the log failed as well."""
+    if failure["code"] in (Code.WRITE_CONCERN_FAILED, Code.UNSATISFIABLE_WRITE_CONCERN):
+        error.extra = {**error.extra, "writeConcernError": failure}
+    return error
+
+
+_NOT_PASSED_ON: Final = frozenset({"$clusterTime", "$db", "$readPreference"})
+
+
+async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
+    """Have the primary run a command that reads anywhere but writes (`$out`, `$merge`).
+
+    The whole of it runs there: what it reads is then as new as what it writes.
+    """
+    leader = replica_set.leader
+    if leader is None:
+        raise not_primary()
+    command = {name: value for name, value in request.body.items() if name not in _NOT_PASSED_ON}
+    reply = await replica_set.transport.peers.request(
+        leader.host, command, request.op.remaining_seconds(), db=request.db
+    )
+    return {
+        name: value
+        for name, value in reply.items()
+        if name not in ("$clusterTime", "ok", "operationTime")
+    }
+
+
+async def settle(
+    member: Member,
+    replica_set: ReplicaSet,
+    concern: Document,
+    term: int,
+    limit: WriteTimeout | None = None,
+) -> Document | None:
+    """Wait until all that was executed in `term` is committed and the concern is met."""
+    replica_set.waiters.check_term(term)  # the log's end of who follows may never be committed
+    replica_set.waiters.check_running()
+    failure = await _wait(member, replica_set, concern, limit)
+    replica_set.waiters.check_term(term)
+    return failure
+
+
+async def _wait(
+    member: Member, replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
+) -> Document | None:
+    index = member.engine.log_end
+    if limit is None:
+        await member.engine.committed(index)
+        return await replica_set.waiters.wait_for(index, concern) if concern else None
+    from psdb_shardsvr.replication import write_concern as concerns
+
+    try:
+        async with asyncio.timeout(limit.left):
+            await member.engine.committed(index)
+            return await replica_set.waiters.wait_for(index, concern)
+    except TimeoutError:
+        assert replica_set.config is not None
+        return concerns.unsatisfiable(replica_set.config, concern) or concerns.timed_out(concern)
