@@ -1,7 +1,7 @@
-"""The stages behind `$changeStream`, run over one batch of events after the other.
+"""Execution of the stages that follow `$changeStream`, one batch of events at a time.
 
-None of them remembers anything from one event to the next, so each batch has a run of its own,
-and a stream that waits for events holds nothing open.
+These stages keep no state between events. Each batch therefore gets its own execution, and a change
+stream that is waiting for events holds no resources.
 """
 
 from __future__ import annotations
@@ -22,23 +22,22 @@ _SHOWN_DIGITS = 150
 
 
 class EventPipeline:
-    """A change stream's pipeline.
+    """The compiled pipeline of a change stream.
 
     Attributes:
-        wanted: What its first stage asks for.
-        passes: Nothing stands behind the first stage.
-        splits: Events that are too large are split.
-
+        wanted: The options of the `$changeStream` stage.
+        passes: Whether events pass through unchanged because no other stage follows.
+        splits: Whether oversized events are split into fragments.
     """
 
     def __init__(
         self, spec: list[Any], context: CompileContext, database: str, collection: str | None
     ) -> None:
-        """Compile it.
+        """Compile the pipeline.
 
         Raises:
-            MongoError: As `compile_pipeline`, and 20 for stages that have no place here.
-
+            MongoError: The errors of `compile_pipeline`, and IllegalOperation (20) for a stage that
+                is not allowed in a change stream.
         """
         check_stages(spec)
         whole = compile_pipeline(
@@ -54,11 +53,10 @@ class EventPipeline:
         self.splits = SPLIT in spec[-1]
 
     async def run(self, events: Batch, run: Run) -> Batch:
-        """Return what becomes of events.
+        """Run the stages over a batch of events.
 
         Raises:
-            MongoError: 280 when a resume token is not what it was.
-
+            MongoError: ChangeStreamFatalError (280) if a stage modified a resume token.
         """
         if self.passes or not events:
             return events
@@ -85,7 +83,7 @@ class EventPipeline:
 
 
 def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
-    """Raise 10334 for an event that is too large for a document, and was not split."""
+    """Raise BSONObjectTooLarge (10334) if an encoded event exceeds the size limit."""
     if len(raw) > limit:
         raise MongoError(
             Code.BSON_OBJECT_TOO_LARGE,
@@ -95,7 +93,7 @@ def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
 
 
 def with_document(event: Document, document: Document | None) -> Document:
-    """Put the full document where MongoDB has it, before the namespace."""
+    """Return the event with `fullDocument` inserted before `ns`, as in MongoDB."""
     result: Document = {}
     for name, value in event.items():
         if name == "ns":

@@ -1,16 +1,18 @@
-"""Optimisation of pipelines: local rewrites of neighbouring stages until none applies.
+"""Rule-based pipeline optimizer: rewrites pairs of adjacent stages until no rule applies.
 
-Each rule looks at two neighbours and returns what stands in their place, or None. What comes
-out of the pipeline is the same with and without; only errors of documents that are no longer
-looked at may stay away. Rules in the order in which they are tried:
+A rule takes two adjacent stages and returns their replacement, or None. The optimized pipeline
+returns the same documents in the same order, and no stage observes a value that an earlier stage
+removed; views depend on that. Only errors may differ, because an expression may be evaluated for
+other documents. The rules, in the order in which they are tried:
 
-- `$match` + `$match` → one `$match`; an empty one goes;
-- X + `$match` → `$match` + X, for the conjuncts that do not depend on what X does (through
-  renames, group keys and partitions as well);
-- `$lookup` + `$unwind` of its result → one stage;
-- `$sort` + `$limit` → top-k; `$skip` + `$limit` → `$limit` + `$skip`; neighbours of one kind
-  merge; X + `$limit` → `$limit` + X where X is one to one;
-- `$addFields` + `$addFields` → one, if the second does not see what the first does.
+- Adjacent `$match` stages are merged, and an empty one is dropped.
+- A `$match` after `$unionWith` is applied to both inputs.
+- Predicate pushdown: the conjuncts of a `$match` move ahead of a stage that does not affect them,
+  also through renames, group keys and partition keys.
+- `$lookup` absorbs an `$unwind` of its result.
+- `$sort` absorbs `$limit` (top-k sort), `$limit` moves ahead of `$skip`, adjacent `$limit` or
+  `$skip` stages are merged, and both move ahead of one-to-one stages.
+- Adjacent `$addFields` stages are merged if the second does not read what the first writes.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ _ROUNDS_PER_STAGE: Final = 64
 
 
 def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
-    """Return stages that give the same documents in the same order, faster."""
+    """Return an equivalent list of stages that runs faster."""
     result = [stage for stage in stages if not _is_trivial(stage)]
     at = 0
     budget = _ROUNDS_PER_STAGE * (len(result) + 1) ** 2
@@ -65,9 +67,9 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
 
 
 def _narrowed(stages: list[Stage]) -> list[Stage]:
-    """Tell each `$unwind` and `$lookup` what the stages behind look at, if not everything.
+    """Restrict each `$unwind` and `$lookup` to the top-level fields that later stages read.
 
-    Fields come out in another order then, so only where a `$group` ends what is passed on.
+    Pruning changes the field order, so it is applied only if a `$group` consumes the documents.
     """
     result = list(stages)
     for at, stage in enumerate(stages):
@@ -93,7 +95,7 @@ def _rewrite(first: Stage, second: Stage, context: StageContext) -> list[Stage] 
     return None
 
 
-# $match forward
+# Predicate pushdown
 
 
 def _merge_matches(
@@ -103,7 +105,7 @@ def _merge_matches(
 
 
 def _match_forward(first: Stage, match: MatchStage, context: StageContext) -> list[Stage] | None:
-    """Move the conjuncts that `first` leaves alone to before it."""
+    """Move the conjuncts that `first` does not affect ahead of it."""
     if not _may_be_crossed(first):
         return None
     moved: list[Document] = []
@@ -132,11 +134,11 @@ _CROSSED: Final = frozenset(
         "$sort", "$unset", "$unwind",
     )
 )  # fmt: skip
-"""Stages that a `$match` may pass, as far as its paths are not theirs."""
+"""Stages that a `$match` may move ahead of, provided that they do not modify its paths."""
 
 
 def conjuncts(spec: Document) -> list[Document]:
-    """Return what must all hold for a filter to match, nested `$and`s flattened."""
+    """Split a filter into its conjuncts, flattening nested `$and`s."""
     found: list[Document] = []
     for name, value in spec.items():
         if name == "$and" and type(value) is list:
@@ -152,7 +154,7 @@ def _joined(parts: list[Document]) -> Document:
 
 
 def _before(stage: Stage, conjunct: Document, context: StageContext) -> Document | None:
-    """Return the conjunct as it has to be written before the stage; None if it cannot be."""
+    """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move."""
     filter_ = compile_filter(conjunct, context.expressions)
     nodes = list(walk(filter_.tree))
     if not all(_is_movable(node) for node in nodes) or "" in filter_.paths:
@@ -175,7 +177,7 @@ def _before(stage: Stage, conjunct: Document, context: StageContext) -> Document
 
 
 def _path_before(path: str, modified: Modified) -> str | None:
-    """Return what a path was called before a stage, None if it was not there or not the same."""
+    """Return the input path that holds the same value as an output path, or None."""
     for new, old in modified.renames.items():
         if path == new or path.startswith(new + "."):
             return old + path[len(new) :]
@@ -209,7 +211,7 @@ def _touches(path: str, others: Iterable[str]) -> bool:
 
 
 def _is_movable(node: tree.Node) -> bool:
-    """Tell whether a node gives the same on the same fields, wherever and how often it runs."""
+    """Return whether a node is deterministic and can be evaluated anywhere in a pipeline."""
     if isinstance(node, tree.ExprNode):
         return not _mentions_chance(node.spec)
     return not isinstance(node, _FIXED)
@@ -231,10 +233,10 @@ _GROUP_SAFE: Final = (tree.And, tree.Compare, tree.In, tree.Nor, tree.Not, tree.
 
 
 def _tells_groups_apart(nodes: list[tree.Node], context: StageContext) -> bool:
-    """Tell whether a filter gives the same for all documents of one group.
+    """Return whether a filter has the same result for all documents of a group.
 
-    A group joins missing with null, and numbers of different types: comparisons with plain
-    values treat them alike, tests of existence or type do not.
+    A group combines missing with null, and equal numbers of different types. Comparisons with
+    scalars treat these alike; `$exists` and `$type` do not.
     """
     for node in nodes:
         if not isinstance(node, _GROUP_SAFE):
@@ -266,7 +268,7 @@ def _is_of_partition(stage: SetWindowFieldsStage, paths: frozenset[str]) -> bool
 
 
 def _renamed(spec: Document, renames: Mapping[str, str]) -> Document | None:
-    """Rewrite the paths of a filter; None where a path hides in an expression."""
+    """Rename the paths of a filter. Return None if it has an `$expr` or two paths would collide."""
     result: Document = {}
     for name, value in spec.items():
         if name in ("$and", "$nor", "$or"):
@@ -284,7 +286,7 @@ def _renamed(spec: Document, renames: Mapping[str, str]) -> Document | None:
 def _match_into_union(
     union: UnionWithStage, match: MatchStage, context: StageContext
 ) -> list[Stage] | None:
-    """Filter both sides of a `$unionWith`."""
+    """Apply the filter to both inputs of a `$unionWith`."""
     if not all(_is_movable(node) for node in walk(match.filter.tree)):
         return None
     pipeline = context.compile(
@@ -314,7 +316,7 @@ def _unwind_in_lookup(
     return [lookup.with_unwind(unwind)]
 
 
-# Sorting and slicing
+# $sort, $skip and $limit
 
 
 def _limit_in_sort(
@@ -380,4 +382,4 @@ _RULES: Final[tuple[tuple[tuple[Any, Any], Rule], ...]] = (
     ((Stage, (LimitStage, SkipStage)), _slice_forward),
     ((ShapeStage, ShapeStage), _merge_additions),
 )
-"""Pairs of kinds and the rule for them, in the order in which they are tried."""
+"""Pairs of stage classes with their rule, in the order in which they are tried."""

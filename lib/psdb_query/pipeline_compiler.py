@@ -1,4 +1,4 @@
-"""Compiling pipelines: parsing a list of stages, checking their places, optimising them."""
+"""Pipeline compiler: parses the stages, validates their positions and runs the optimizer."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _PLACE_ERRORS: Final = {
 }  # fmt: skip
 
 _INNER: Final = ("$facet", "$lookup", "update")
-"""Places of pipelines that MongoDB never hands to its slot-based engine."""
+"""Kinds of pipeline that MongoDB never runs in its slot-based execution engine."""
 
 
 def compile_pipeline(
@@ -45,21 +45,21 @@ def compile_pipeline(
     depth: int = 0,
     optimize: bool = True,
 ) -> Pipeline:
-    """Compile a pipeline given as a list of stage documents.
+    """Compile a list of stage specifications.
 
     Args:
-        spec: The list.
-        ctx: Context of all expressions and filters.
-        database: Database of the command.
-        collection: Its collection; None for `{aggregate: 1}`.
-        place: `top`, `view`, `update`, the stage that holds it (`$facet`, …), or `internal`
-            for what another member sent, where places were checked already.
-        depth: Nesting of sub-pipelines; more than 20 gives 232.
-        optimize: Reorder and merge stages; results are the same without.
+        spec: The pipeline as the client sent it.
+        ctx: The context for its expressions and filters.
+        database: The database of the command.
+        collection: The collection of the command, or None for `{aggregate: 1}`.
+        place: Where the pipeline occurs: `top`, `view`, `update`, the name of the enclosing stage
+            (such as `$facet`), or `internal` if another server has already validated it.
+        depth: The nesting depth. More than 20 raises MaxSubPipelineDepthExceeded (232).
+        optimize: Whether to reorder and merge stages. The results are the same either way.
 
-    Raises MongoError with MongoDB's codes: 14 (no list of objects), 40323, 40324, 40600, 40601,
-    40602, 51047, 31441, 73, 17313, 7749501, and those of the stages.
-
+    Raises:
+        MongoError: With MongoDB's code, if the pipeline is malformed or too long, or if a stage is
+            unknown, invalid or not allowed in its position.
     """
     if depth > SUB_PIPELINE_DEPTH_MAX:
         raise MongoError(
@@ -72,7 +72,7 @@ def compile_pipeline(
     _check_places(elements, context)
     _check_text(stages)
     if optimize:
-        # Loaded by the first pipeline: it knows many stages, whose modules take 13 ms.
+        # Imported lazily: the optimizer imports many stage modules, which takes 13 ms.
         from psdb_query import optimizer
         from psdb_query.stages import slots
 
@@ -85,7 +85,7 @@ def compile_pipeline(
 
 
 def _guard(stages: list[Stage], depth: int) -> None:
-    """Let long chains of stages that may double a document at each step be checked."""
+    """Enable size checks in long or nested pipelines, where each stage may double a document."""
     shaping = [stage for stage in stages if isinstance(stage, Transform) and stage.name != "$match"]
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
@@ -135,7 +135,7 @@ _OF_THE_SERVER: Final = {
     "$listSampledQueries": _ADMIN,
     "$queryStats": _ADMIN,
 }
-"""Stages that say by themselves that they run on no collection, wherever they stand."""
+"""Error messages of the server-wide stages, which reject a collection in any position."""
 
 
 def _allowed(name: str, place: str) -> bool:
@@ -174,7 +174,7 @@ def _check_places(elements: list[Document], context: StageContext) -> None:
 
 
 def _holds_unfit(spec: Any) -> bool:
-    """Tell whether a stage has a pipeline with a stage that `$facet` does not allow."""
+    """Return whether a stage's sub-pipeline contains a stage that `$facet` does not allow."""
     inner = spec.get("pipeline") if type(spec) is dict else None
     if type(inner) is not list:
         return False

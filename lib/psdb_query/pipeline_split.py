@@ -1,16 +1,16 @@
-"""Splitting a pipeline between the shards and the router.
+"""Splitting a pipeline into a shard part and a merge part for a sharded collection.
 
-The shards run the longest beginning that each can run on its own documents; the router merges
-what they send and runs the rest. Stages that touch other collections never run on a shard of a
-sharded cluster (shards never route), so they are in the router's part.
+The shards run the longest prefix that each can evaluate on its own documents. The router merges
+their results and runs the remaining stages. Stages that access other collections always run on the
+router, because shards do not route requests.
 
-| last stage of the shards' part | on the shards | on the router, first |
+| Split point | On the shards | First step on the router |
 |---|---|---|
-| `$group` | states instead of results | states merged |
-| `$sort` | sorted (and cut) | streams merged by sort key, and cut |
-| `$limit` | cut | cut |
-| `$sample` | a sample, with random numbers | chosen by the numbers |
-| `$geoNear` | sorted by distance | streams merged by distance |
+| `$group` | partial aggregation | merge the accumulator states |
+| `$sort` | sort (and limit) | merge by sort key (and limit) |
+| `$limit` | limit | limit |
+| `$sample` | sample with random keys | select by random key |
+| `$geoNear` | sort by distance | merge by distance |
 """
 
 from __future__ import annotations
@@ -40,13 +40,12 @@ _MERGED_BATCH: int = 256
 
 
 class SplitPipeline(Struct, frozen=True):
-    """The two parts of a pipeline.
+    """The shard part and the merge part of a pipeline.
 
-    Args:
-        shard_stages: What each shard runs.
-        merger: What the router runs over the shards' documents.
-        sort: The order in which the shards' streams come and are to be merged; None: any.
-
+    Attributes:
+        shard_stages: The stages that each shard runs.
+        merger: The pipeline that the router runs over the shards' results.
+        sort: The order in which the shards' streams are sorted and must be merged, or None.
     """
 
     shard_stages: tuple[Stage, ...]
@@ -55,11 +54,11 @@ class SplitPipeline(Struct, frozen=True):
 
     @property
     def shard_pipeline(self) -> list[Document]:
-        """Stages for the shards, to be compiled there with place `internal`."""
+        """The specification to send to the shards, which compile it with place `internal`."""
         return [spec for stage in self.shard_stages for spec in stage.wire()]
 
     def explain(self) -> Document:
-        """Return `splitPipeline` as explain shows it."""
+        """Return the `splitPipeline` section of explain output."""
         merging = self.merger.serialize()
         if self.sort is not None:
             merging = [{"$mergeCursors": {"sort": self.sort.spec}}, *merging]
@@ -70,7 +69,7 @@ class SplitPipeline(Struct, frozen=True):
 
 
 def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
-    """Split a compiled (and optimised) pipeline for a sharded collection."""
+    """Split a compiled, optimized pipeline for a sharded collection."""
     stages = list(pipeline.stages)
     if _needs_scores(pipeline):
         carried = SHAPES["$addFields"]({SCORE_FIELD: {"$meta": "textScore"}}, pipeline.context)
@@ -97,14 +96,14 @@ def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
 
 
 def _needs_scores(pipeline: Pipeline) -> bool:
-    """Tell whether the scores of a leading `$text` are asked for: only the shards know them."""
+    """Return whether the pipeline reads text scores, which only the shards can compute."""
     first = pipeline.stages[0] if pipeline.stages else None
     is_text = isinstance(first, MatchStage) and first.is_text
     return is_text and asks_for_score(pipeline.spec)
 
 
 def _is_implied_sort(stage: Stage) -> bool:
-    """Tell whether the stage behind it, which runs on the router, sorts by itself."""
+    """Return whether the stage is a sort that its successor recreates on the router."""
     return isinstance(stage, SortStage) and stage.implied
 
 
@@ -119,9 +118,9 @@ def _parts(
 async def merge_streams(
     streams: Sequence[AsyncIterator[Batch]], sort: Sorter | None, env: Env
 ) -> AsyncIterator[Batch]:
-    """Give the documents of several streams: merged by a sort, or one stream after the other.
+    """Merge sorted streams, or concatenate them if `sort` is None.
 
-    Among equals the earlier stream wins. All streams are closed at the end.
+    Ties go to the earlier stream. All streams are closed at the end.
     """
     try:
         if sort is None:

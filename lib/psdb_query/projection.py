@@ -1,6 +1,6 @@
-"""Projections: what `find`, `$project`, `$addFields` and `$unset` make of a document.
+"""Compiled projections for `find`, `$project`, `$addFields` and `$unset`.
 
-Compiled once per shape; `apply` never changes its input, and its result may share parts with it.
+`Projection.apply` never modifies its input, but its result may share values with it.
 """
 
 from __future__ import annotations
@@ -23,16 +23,15 @@ class Projection:
     """A compiled projection.
 
     Attributes:
-        apply: `(document, env) -> new document`.
+        apply: A function of a document and an environment that returns the projected document.
         kind: `inclusion`, `exclusion` or `addition`.
-        paths: Dotted paths of the document that it needs; None for the whole document.
-        needs_meta: Names of the metadata that `$meta` asks for (`textScore`, …).
-        needs_position: The positional `$` is used, so a filter's match is looked at again.
-        is_identity: Every document comes out as it went in.
-        added: Dotted paths set by expressions.
-        removed: Dotted paths taken out by an exclusion.
-        spec: The projection as it was written.
-
+        paths: The dotted paths that it reads, or None if it needs the whole document.
+        needs_meta: The names of the metadata that it reads with `$meta`, such as `textScore`.
+        needs_position: Whether it uses the positional operator `$`, which reevaluates the filter.
+        is_identity: Whether it leaves every document unchanged.
+        added: The dotted paths that expressions compute.
+        removed: The dotted paths that it excludes.
+        spec: The specification as the client sent it.
     """
 
     __slots__ = (
@@ -68,8 +67,8 @@ def compile_projection(
 ) -> Projection:
     """Compile the projection of a `find`, which may use `$slice`, `$elemMatch` and `$`.
 
-    Raises MongoError with the code of the fault: 31253 and 31254 (inclusion and exclusion
-    mixed), 31249 and 31250 (paths that collide), 31276 (two positional operators), ….
+    Raises MongoError with MongoDB's code if the projection is invalid, for example if it mixes
+    inclusion and exclusion (31253, 31254) or its paths collide (31249, 31250).
     """
     parsed = parse_projection(spec, ctx, find=True, has_filter=filter_ is not None)
     projection = Projection(parsed, ctx, filter_)
@@ -78,7 +77,7 @@ def compile_projection(
 
 
 def compile_project(spec: Any, ctx: CompileContext, stage: str = "$project") -> Projection:
-    """Compile `$project`. Errors carry MongoDB's prefix with the stage's name."""
+    """Compile `$project`. Error messages are prefixed with the stage name, as in MongoDB."""
     if spec.__class__ is not dict:
         raise MongoError(15969, f"{stage} specification must be an object")
 
@@ -99,7 +98,7 @@ def compile_add_fields(spec: Any, ctx: CompileContext, stage: str = "$addFields"
 
 
 def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Projection:
-    """Compile `$unset`: the name of a field, or an array of names."""
+    """Compile `$unset`, whose argument is a path or an array of paths."""
     names = spec if spec.__class__ is list else [spec]
     if spec.__class__ not in (str, list):
         raise MongoError(31002, f"{stage} specification must be a string or an array")
@@ -122,7 +121,7 @@ def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Proj
 
 
 def _prefixed(stage: str, build: Callable[[], Projection]) -> Projection:
-    """Build, with `Invalid $stage :: caused by ::` before the message of an error."""
+    """Call `build`, prefixing any error message with `Invalid $stage :: caused by ::`."""
     try:
         return build()
     except MongoError as error:
@@ -148,7 +147,7 @@ def _dependencies(
     for path, leaf in leaves:
         if isinstance(leaf, tree.Compute):
             paths.update(leaf.expression.paths)
-            # A path beneath an array gets its value in each element: the array is needed too.
+            # A nested field is set in each element of an array, so the array is needed too.
             if "." in path:
                 paths.add(path)
         elif not isinstance(leaf, tree.Drop):

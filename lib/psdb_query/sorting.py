@@ -1,13 +1,13 @@
-"""Sort orders: parsing, sort keys, sorting of lists, and keeping the first k.
+"""Sort orders: parsing, sort key generation, in-memory sorting and top-k selection.
 
-The key of a document is what a compound index over the same fields would hold for it: a missing
-field counts as null, an empty array as undefined (below null), and of an array the element that
-comes first in the sort's direction counts. Fields that lead through the same array are taken
-from the same element; through two different arrays there is no order (2 BadValue).
+A document's sort key is the key that a compound index on the same fields would hold. A missing
+field sorts as null, an empty array as undefined (below null), and any other array as the element
+that comes first in the sort direction. Fields that traverse the same array take their values from
+the same element. Fields that traverse different arrays raise BadValue (2).
 
-`Sorter.key` gives bytes that compare as the documents do, whatever their types; `Sorter.sort`
-gives the same order faster, column by column, on plain Python values where a whole column
-holds one kind of plain values. All sorting is stable.
+`Sorter.key` returns bytes that compare in document order for all types. `Sorter.sort` produces the
+same order faster by comparing native Python values when all values of a field have one simple type.
+All sorts are stable.
 """
 
 from __future__ import annotations
@@ -34,23 +34,21 @@ from psdb_query.numeric import clamp_to_long, is_number
 __all__ = ["SortPart", "Sorter", "compile_sort", "key_values"]
 
 META_SORTS: Final = ("geoNearDistance", "randVal", "score", "textScore")
-"""The metadata a `{$meta: …}` sort may name; all sort from the highest down."""
+"""The metadata that a `$meta` sort key may name. These keys always sort in descending order."""
 _SEARCH_SORTS: Final = ("searchScore", "vectorSearchScore")
 
 _NO_ENV: Final[Env] = {}
 
 
 class SortPart(Struct, frozen=True):
-    """One key of a sort.
+    """One key of a sort order.
 
-    Args:
-        path: The dotted path; empty if the key is computed.
-        parts: Its components.
-        ascending: Least values first.
-        meta: Name of a computed key: of the `$meta` value, or what its maker calls it.
-        evaluate: Computes it.
-        reads: Paths that it reads then.
-
+    Attributes:
+        path: The dotted path, or an empty string for a computed key.
+        parts: The components of the path.
+        meta: The name of a computed key: the `$meta` keyword, or a label such as `partitionBy`.
+        evaluate: The function that computes the key.
+        reads: The paths that `evaluate` reads.
     """
 
     path: str
@@ -62,16 +60,15 @@ class SortPart(Struct, frozen=True):
 
     @property
     def direction(self) -> int:
-        """1 or -1."""
+        """1 for ascending, -1 for descending."""
         return 1 if self.ascending else -1
 
 
 def compile_sort(spec: Any, ctx: CompileContext) -> Sorter:
     """Compile a sort specification such as `{"a.b": 1, "c": -1, "s": {"$meta": "textScore"}}`.
 
-    An empty one gives a sorter that keeps the order. Raises MongoError: 15973 (not an object),
-    15974 (a key that is neither number nor `$meta`), 15975 (neither 1 nor -1), 17312 and 9
-    (malformed `$meta`), 31138 (unknown `$meta`), 13103 (over 32 keys), those of field paths.
+    An empty specification preserves the input order. Raises MongoError with MongoDB's code if the
+    specification is invalid or has more than 32 keys.
     """
     if type(spec) is not dict:
         raise MongoError(15973, "the $sort key specification must be an object")
@@ -117,14 +114,13 @@ def _compile_meta(value: Document, ctx: CompileContext) -> SortPart:
 class Sorter:
     """A compiled sort order.
 
-    Args:
-        spec: The specification as it was given.
-        parts: Its keys in order.
-        single: The name of the top-level field that is the only key, or None.
-        paths: Paths that are keys.
-        reads: All paths that keys are made of.
-        collation: Order of strings, or None.
-
+    Attributes:
+        spec: The specification as the client sent it.
+        parts: The sort keys, most significant first.
+        single: The field name if the only key is a top-level field, otherwise None.
+        paths: The paths that are sort keys.
+        reads: `paths` and the paths that computed keys read.
+        collation: The collation for strings, or None.
     """
 
     __slots__ = ("collation", "needs_meta", "parts", "paths", "reads", "single", "spec")
@@ -142,16 +138,16 @@ class Sorter:
         self.single: str | None = parts[0].path if plain else None
 
     def key(self, doc: Document, env: Env = _NO_ENV) -> bytes:
-        """Return bytes that order documents as this sort does.
+        """Return the binary sort key of a document.
 
-        `env` is needed only if `needs_meta`. Raises 2 BadValue for parallel arrays.
+        `env` is needed only if `needs_meta` is true. Raises BadValue (2) for parallel arrays.
         """
         return self.key_of_values(self.values(doc, env))
 
     def values(self, doc: Document, env: Env = _NO_ENV) -> tuple[Any, ...]:
-        """Return the document's value for each key: what its index entry would hold.
+        """Return the document's value for each sort key, with None for a missing field.
 
-        Missing is None. Of several entries (arrays) the one that comes first is taken.
+        If arrays produce several index keys, the one that sorts first is returned.
         """
         parts = self.parts
         if self.needs_meta:
@@ -170,7 +166,7 @@ class Sorter:
         )
 
     def key_of_values(self, values: Sequence[Any]) -> bytes:
-        """Return the key of a tuple that `values` gave (here or on another member)."""
+        """Encode a result of `values`, which may have been computed on another server."""
         collation = self.collation
         if len(values) == 1:
             key = order.key(values[0], collation)
@@ -183,7 +179,7 @@ class Sorter:
         )
 
     def sort(self, docs: Sequence[Document], env: Env = _NO_ENV) -> list[Document]:
-        """Return the documents in order, in a new list; equals keep their order."""
+        """Return the documents as a new, stably sorted list."""
         if not self._sorts_plainly(docs):
             return list(map(docs.__getitem__, self.order(docs, env)))
         result = list(docs)
@@ -192,7 +188,7 @@ class Sorter:
         return result
 
     def _sorts_plainly(self, docs: Sequence[Document]) -> bool:
-        """Tell whether every document has every key, as a value that Python orders rightly."""
+        """Return whether all keys are present and Python's ordering of their values is correct."""
         for part in self.parts:
             if len(part.parts) != 1:
                 return False
@@ -219,7 +215,7 @@ class Sorter:
         return positions
 
     def _plain_columns(self, docs: Sequence[Document]) -> list[list[Any]] | None:
-        """Return for each key a list of values that Python orders as MongoDB does, or None."""
+        """Return a column of natively comparable values for each key, or None."""
         columns = []
         for part in self.parts:
             if len(part.parts) != 1:
@@ -233,11 +229,11 @@ class Sorter:
 
 
 _SPARE: Final = 16
-"""So many more than needed are kept at most; each cut brings the bound up to date."""
+"""Extra capacity of the top-k buffer. Each trim of a full buffer tightens the cutoff value."""
 
 
 class TopK:
-    """Keeps the first `count` documents of a stream of batches, in bounded space."""
+    """Top-k selection: keeps the first `count` documents of a stream in bounded memory."""
 
     __slots__ = ("_bound", "_count", "_kept", "_room", "_sorter")
 
@@ -249,7 +245,7 @@ class TopK:
         self._bound: Any = MISSING
 
     def add(self, docs: list[Document], env: Env = _NO_ENV) -> list[Document]:
-        """Take a batch, return what may be kept; earlier documents win over later equal ones."""
+        """Add a batch and return the documents that were buffered. Ties go to earlier documents."""
         promising = self._promising(docs)
         if promising:
             self._kept += promising
@@ -258,7 +254,7 @@ class TopK:
         return promising
 
     def finish(self, env: Env = _NO_ENV) -> list[Document]:
-        """Return the documents kept, in order."""
+        """Return the first `count` documents in sorted order."""
         return self._sorter.sort(self._kept, env)[: self._count]
 
     def __len__(self) -> int:
@@ -271,7 +267,7 @@ class TopK:
             self._bound = _scalar(self._kept[-1].get(sorter.single, MISSING))
 
     def _promising(self, docs: list[Document]) -> list[Document]:
-        """Drop documents that are certainly behind the last one kept."""
+        """Drop the documents that certainly sort after the current cutoff value."""
         bound = self._bound
         name = self._sorter.single
         if bound is MISSING or name is None:
@@ -293,14 +289,14 @@ class TopK:
                 return []
             return [doc for value, doc in pairs if not value >= bound]
         if max(values) <= bound:
-            # A NaN, which sorts last here, is either passed over by `max` or what it returns.
+            # A NaN sorts last here, and `max` either skips it or returns it; both are safe.
             return []
         return [doc for value, doc in pairs if not value <= bound]
 
     def _unlike_or_ahead(self, docs: list[Document], name: str, bound: Any) -> list[Document]:
-        """Drop documents whose value is of the bound's type and behind it, in one pass.
+        """Drop, in one pass, the documents whose value has the bound's type and is not ahead of it.
 
-        A NaN is neither before nor behind anything, so it stays.
+        A NaN compares false with everything, so it is kept.
         """
         kind = type(bound)
         if kind is str and self._sorter.collation is not None:
@@ -325,14 +321,14 @@ _EXACT_NUMBERS: Final = {int, float, Int64}
 
 
 def _scalar(value: Any) -> Any:
-    """Return a value that plain comparison may be made with, else MISSING."""
+    """Return the value if Python can compare it natively, otherwise MISSING."""
     if type(value) is str or (type(value) in _EXACT_NUMBERS and value == value):
         return value
     return MISSING
 
 
 def column_of(docs: Sequence[Document], name: str, absent: Any = MISSING) -> list[Any]:
-    """Return the field's value in each document, `absent` where it is not there."""
+    """Return the value of a top-level field in each document, or `absent` if it is missing."""
     try:
         return list(map(itemgetter(name), docs))
     except KeyError:
@@ -342,10 +338,10 @@ def column_of(docs: Sequence[Document], name: str, absent: Any = MISSING) -> lis
 def comparable(
     values: list[Any], collation: Collation | None, *, plain_only: bool = False
 ) -> list[Any] | None:
-    """Return values that Python orders as MongoDB orders these, or None if arrays forbid it.
+    """Return equivalents of the values that Python sorts in BSON order, or None for arrays.
 
-    One kind of strings or numbers stays as it is; everything else becomes its order key (or,
-    with `plain_only`, None is returned).
+    Values that are all strings or all numbers are returned unchanged. Others are converted to
+    binary keys, unless `plain_only` is set, in which case the result is None.
     """
     kinds = set(map(type, values))
     if list in kinds:
@@ -362,19 +358,19 @@ def comparable(
 
 
 def may_hold_nan(values: list[Any]) -> bool:
-    """Tell whether a NaN may be among numbers; one in the sum betrays it."""
+    """Return whether a list of numbers may contain a NaN, which would propagate to its sum."""
     total = sum(values)
     return bool(total != total)
 
 
-# Index entries.
+# Index key generation
 
 
 def key_values(doc: Document, paths: Sequence[tuple[str, ...]]) -> list[tuple[Any, ...]]:
-    """Return the entries a compound index over `paths` would hold for the document.
+    """Return the keys that a compound index on `paths` would hold for the document.
 
-    Each is a tuple with a value a path; a missing one is None, of an empty array UNDEFINED.
-    Raises 2 BadValue when the paths lead through two different arrays.
+    Each key has one value per path: None for a missing field and UNDEFINED for an empty array.
+    Raises BadValue (2) if the paths traverse two different arrays.
     """
     values = []
     for path in paths:
@@ -389,7 +385,7 @@ _ARRAY: Final = object()
 
 
 def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
-    """Follow a path through documents; `_ARRAY` when an array is met."""
+    """Follow a path through subdocuments, returning `_ARRAY` on reaching an array."""
     value = doc
     for name in path:
         if type(value) is not dict:
@@ -402,7 +398,7 @@ def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
 
 @dataclass(slots=True)
 class _Pending:
-    """One path on its way: what it reached so far, the names still ahead, and the whole path."""
+    """A partly traversed path: the current value, the remaining components and the full path."""
 
     value: Any
     rest: tuple[str, ...]
@@ -410,7 +406,7 @@ class _Pending:
 
     @property
     def done(self) -> tuple[str, ...]:
-        """The names that led here."""
+        """The components traversed so far."""
         return self.path[: len(self.path) - len(self.rest)]
 
 
@@ -444,7 +440,7 @@ def _expand_into(entries: list[tuple[Any, ...]], fields: list[_Pending]) -> None
 
 _EMPTY: Final = object()
 _END: Final = ("",)
-"""The rest of a path that has ended inside an array: its value is taken as it stands."""
+"""Marks a path that ended at an array element, whose value is not expanded further."""
 
 
 def _is_final(pending: _Pending) -> bool:
@@ -452,7 +448,7 @@ def _is_final(pending: _Pending) -> bool:
 
 
 def _enter(element: Any, field: _Pending) -> _Pending:
-    """Go into one element of an array; nested arrays are values, not ways."""
+    """Descend into one array element. A nested array is a value and is not traversed."""
     if not field.rest:
         return _Pending(UNDEFINED if element is _EMPTY else element, _END, field.path)
     if type(element) is dict:
@@ -461,7 +457,7 @@ def _enter(element: Any, field: _Pending) -> _Pending:
 
 
 def _advance(pending: _Pending) -> None:
-    """Follow documents, and arrays by position, up to an array that has to be expanded."""
+    """Follow subdocuments and array indexes up to an array that must be expanded."""
     value, rest = pending.value, pending.rest
     if rest is _END:
         return
@@ -479,7 +475,7 @@ def _advance(pending: _Pending) -> None:
 
 
 def _position(array: list[Any], name: str) -> int | None:
-    """Return which element a name means; None for a field of the elements."""
+    """Return the array index that a component denotes, or None if it names a field."""
     position = array_index(name)
     if position is None or position >= len(array):
         return None

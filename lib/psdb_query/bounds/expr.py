@@ -1,8 +1,8 @@
-"""Comparisons of a field with a constant inside `$expr`, as far as an index can help.
+"""Index bounds for `$expr` conditions that compare a field with a constant.
 
-In expressions every value compares with every other, and a missing field lies below null. An
-index keeps missing fields under null, so null's key is let through by all but equality; and
-arrays compare as a whole, so only fields without arrays can be bounded at all.
+Expressions compare values across types, and a missing field sorts below null. An index stores
+missing fields under null, so the bounds of every inequality include the null key. Expressions also
+compare arrays as whole values, so only fields that are not multikey can be bounded.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from psdb_query.context import Env
 
 
 class ExprComparison(Struct, frozen=True):
-    """`path op value` by the rules of expressions."""
+    """`path op value`, with the comparison semantics of expressions."""
 
     path: str
     op: str
@@ -66,11 +66,11 @@ def _constant(spec: Any, env: Env) -> tuple[bool, Any]:
 
 
 _NO_BOUNDS: Final = frozenset((order.RANK_ARRAY, order.RANK_UNDEFINED))
-"""An index has no key for a whole array, and undefined equals a missing field."""
+"""An index has no key for a whole array, and undefined compares equal to a missing field."""
 
 
 def comparison_bounds(node: ExprComparison, scope: Scope) -> FieldBounds:
-    """Return the bounds of a comparison; never exact."""
+    """Return the bounds of a comparison. They are never exact."""
     if scope.multikey or order.type_rank(node.value) in _NO_BOUNDS:
         return UNBOUNDED
     key = order.key(node.value, scope.collation)

@@ -1,4 +1,4 @@
-"""Index bounds as `explain` shows them: `[1, 5)`, `["a", {})`, `[MinKey, MaxKey]`."""
+"""Formatting of index bounds for `explain`, such as `[1, 5)` or `[MinKey, MaxKey]`."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from psdb_query.describe import text_of
 
 
 def bounds_text(bounds: FieldBounds, *, descending: bool = False) -> list[str]:
-    """Return the intervals of a field in the direction in which a scan meets them."""
+    """Format the intervals of a field in scan order."""
     intervals = reversed(bounds.intervals) if descending else bounds.intervals
     return [interval_text(interval, descending=descending) for interval in intervals]
 
 
 def interval_text(interval: Interval, *, descending: bool = False) -> str:
-    """Render one interval; a bracket includes its end, a parenthesis does not."""
+    """Format one interval. A bracket includes its endpoint and a parenthesis excludes it."""
     low = ("(" if interval.low[1] else "[", value_text(interval.low_value))
     high = ("]" if interval.high[1] else ")", value_text(interval.high_value))
     if not descending:
@@ -27,7 +27,7 @@ def interval_text(interval: Interval, *, descending: bool = False) -> str:
 
 
 def value_text(value: Any) -> str:
-    """Render an end of an interval; doubles always carry a point."""
+    """Format an endpoint. Doubles always have a decimal point, even `inf.0`."""
     if type(value) is float and not math.isfinite(value):
         return f"{value}.0"
     return text_of(value)

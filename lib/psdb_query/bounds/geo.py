@@ -1,7 +1,8 @@
-"""Bounds of the cells of a geospatial index: which numbers a condition's region may have.
+"""Index bounds for geospatial conditions: the cell IDs that may intersect a query region.
 
-A stored shape has cells of any size. One that meets a cell of the region's covering lies within
-it, which is an interval of numbers, or around it, which is a number for each size.
+A stored shape is indexed under cells of any level. A stored cell that intersects a cell of the
+region's covering is either a descendant, and these form one interval of IDs, or an ancestor, of
+which there is one per level.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ FLAT_CELLS_MAX = 24
 
 
 def sphere_bounds(node: tree.Node) -> FieldBounds:
-    """Return the bounds that a condition gives for a 2dsphere field."""
+    """Return the bounds of a condition on a 2dsphere field."""
     if not isinstance(node, (tree.GeoIntersects, tree.GeoWithin)):
         return UNBOUNDED
     region = node.region
@@ -35,7 +36,7 @@ def sphere_bounds(node: tree.Node) -> FieldBounds:
 
 
 def flat_bounds(grid: Grid, node: tree.Node) -> FieldBounds:
-    """Return the bounds that a condition gives for a 2d field."""
+    """Return the bounds of a condition on a 2d field."""
     if not isinstance(node, tree.GeoWithin) or isinstance(node.region, Geometry):
         return UNBOUNDED
     spans = [grid.span(square) for square in grid.cover(node.region, FLAT_CELLS_MAX)]
@@ -43,7 +44,7 @@ def flat_bounds(grid: Grid, node: tree.Node) -> FieldBounds:
 
 
 def cell_intervals(cells: Iterable[Cell]) -> tuple[Interval, ...]:
-    """Return the numbers of all cells that lie within given ones or around them."""
+    """Return the intervals of IDs of the given cells, their descendants and their ancestors."""
     numbers: dict[int, None] = {}
     parts: list[Interval] = []
     for cell in cells:
@@ -58,5 +59,5 @@ def cell_intervals(cells: Iterable[Cell]) -> tuple[Interval, ...]:
 
 
 def span_interval(low: int, high: int) -> Interval:
-    """Return the interval of numbers from one to another, both included."""
+    """Return the closed interval of cell IDs from `low` to `high`."""
     return Interval((order.key(Int64(low)), 0), (order.key(Int64(high)), 1), low, high)

@@ -1,9 +1,8 @@
-"""From a filter to the bounds of one index: which predicates bound which of its fields.
+"""Index bounds for a whole filter: assigning its predicates to the fields of one index.
 
-An index over arrays has several keys for a document, each from one element. Two predicates may
-then be satisfied by different elements, so their bounds must not be put together, neither on
-one field nor on two fields that lead through the same array, unless one `$elemMatch` on that
-very array asks both of one element.
+A multikey index has one key per array element, and two predicates may be satisfied by different
+elements. Their bounds must therefore be neither intersected on one field nor compounded across two
+fields that traverse the same array, unless one `$elemMatch` on that array contains both.
 """
 
 from __future__ import annotations
@@ -30,12 +29,11 @@ from psdb_query.filters import tree
 class IndexField(Struct, frozen=True):
     """One field of an index.
 
-    Args:
+    Attributes:
         path: Its dotted path.
-        mask: Bit n is set when component n of the path is an array in some document.
-        points_only: It can look up single values only (hashed).
-        places: For a field of cells, bounds of a geospatial condition (`psdb_query.bounds.geo`).
-
+        mask: The multikey paths. Bit n is set if component n is an array in some document.
+        points_only: Whether it supports only equality lookups, as a hashed field does.
+        places: For a geospatial field, computes a condition's bounds; see `psdb_query.bounds.geo`.
     """
 
     path: str
@@ -45,13 +43,12 @@ class IndexField(Struct, frozen=True):
 
 
 class IndexBounds(Struct, frozen=True):
-    """What a filter says of an index.
+    """The bounds of a filter on an index.
 
-    Args:
-        fields: Bounds of each field of the index, in its order.
-        answered: Numbers of the conjuncts (see `conjuncts`) that the bounds answer exactly.
-        present: Documents without any of the fields cannot match.
-
+    Attributes:
+        fields: The bounds of each field, in index order.
+        answered: The positions in `Predicates.conjuncts` of the conjuncts that need no recheck.
+        present: Whether a matching document must have at least one of the indexed fields.
     """
 
     fields: tuple[FieldBounds, ...]
@@ -60,12 +57,12 @@ class IndexBounds(Struct, frozen=True):
 
     @property
     def is_useful(self) -> bool:
-        """The leading field is bounded."""
+        """Whether the leading field is bounded."""
         return not self.fields[0].is_full
 
 
 _Scopes = tuple[tuple[int, str], ...]
-"""The `$elemMatch`es around a predicate: identity and path of each, the outermost first."""
+"""The `$elemMatch` nodes that enclose a predicate, as (identity, path), outermost first."""
 
 
 class _Predicate(Struct, frozen=True):
@@ -73,7 +70,7 @@ class _Predicate(Struct, frozen=True):
     conjunct: int
     scopes: _Scopes
     whole: bool
-    """It is all that its conjunct says."""
+    """Whether the predicate is equivalent to its entire conjunct."""
 
 
 class Predicates:
@@ -114,14 +111,14 @@ class Predicates:
 
 
 def conjuncts(node: tree.Node) -> list[tree.Node]:
-    """Return the nodes that must all match, nested conjunctions opened."""
+    """Return the conjuncts of a node, flattening nested conjunctions."""
     if not isinstance(node, tree.And):
         return [node]
     return [part for child in node.children for part in conjuncts(child)]
 
 
 def _paths(node: tree.Node) -> list[str]:
-    """Return the paths of a node's predicates outside `$elemMatch` of objects, each once."""
+    """Return the distinct paths of a node's predicates, except inside an object `$elemMatch`."""
     return list(dict.fromkeys(_walk_paths(node)))
 
 
@@ -150,7 +147,7 @@ _WITH_BOUNDS: Final = (
 
 
 def _begins_with_position(node: tree.Node) -> bool:
-    """Tell whether a path inside an `$elemMatch` may mean a position in an inner array."""
+    """Return whether a path inside an `$elemMatch` may start with an index into a nested array."""
     if isinstance(node, tree.ElemMatchObject):
         return array_index(node.path.split(".", 1)[0]) is not None
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
@@ -163,9 +160,10 @@ def _begins_with_position(node: tree.Node) -> bool:
 
 
 def project(node: tree.Node, path: str) -> tree.Node | None:
-    """Return what a node says of one path: the node itself, a weaker one, or None.
+    """Return the condition that a node implies for one path, or None if there is none.
 
-    Every document that matches the node matches the result.
+    The result is the node itself or a weaker condition: it matches every document that the node
+    matches.
     """
     if isinstance(node, _WITH_BOUNDS):
         return node if node.path == path else None
@@ -198,7 +196,7 @@ def _rebuilt(
 
 
 def _whole_paths(node: tree.Node) -> Iterator[str]:
-    """Yield the paths of all predicates; one that has no bounds spoils the set with `""`."""
+    """Yield the paths of all predicates, with `""` for a predicate that provides no bounds."""
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
         for child in node.children:
             yield from _whole_paths(child)
@@ -210,7 +208,7 @@ def _whole_paths(node: tree.Node) -> Iterator[str]:
         yield ""
 
 
-# Choosing.
+# Assigning predicates to index fields
 
 
 class _Choice(Struct, frozen=True):
@@ -225,13 +223,12 @@ _NO_CHOICE: Final = _Choice(UNBOUNDED)
 def index_bounds(
     predicates: Predicates, fields: Sequence[IndexField], collation: Collation | None = None
 ) -> IndexBounds:
-    """Bound an index by the predicates of a filter.
+    """Compute the bounds of a filter on an index.
 
     Args:
-        predicates: Those of the whole filter.
-        fields: The index's fields in order.
-        collation: The index's collation, which must be the query's if strings are compared.
-
+        predicates: The predicates of the whole filter.
+        fields: The fields of the index, in order.
+        collation: The index's collation, which must equal the query's if strings are compared.
     """
     chosen: list[_Choice] = []
     for number, field in enumerate(fields):
@@ -254,7 +251,7 @@ def index_bounds(
 
 
 def _fits(choice: _Choice, shared: list[tuple[_Choice, str]]) -> bool:
-    """Tell whether one element has to satisfy a choice and those made before."""
+    """Return whether an `$elemMatch` ties a choice to each earlier choice on the same array."""
     return all(
         any(path == array and (number, path) in other.scopes for number, path in choice.scopes)
         for other, array in shared
@@ -262,7 +259,7 @@ def _fits(choice: _Choice, shared: list[tuple[_Choice, str]]) -> bool:
 
 
 def _shared_array(left: IndexField, right: IndexField) -> str | None:
-    """Return the path of the innermost array through which both fields lead."""
+    """Return the path of the innermost array that both fields traverse, or None."""
     both = left.mask & right.mask
     found = None
     parts = right.path.split(".")
@@ -277,10 +274,11 @@ def _shared_array(left: IndexField, right: IndexField) -> str | None:
 def _choices(
     found: list[_Predicate], field: IndexField, collation: Collation | None
 ) -> list[_Choice]:
-    """Return the sets of predicates that may bound a field together."""
+    """Return the bounds of each set of predicates that may be intersected on a field."""
     scope = Scope(collation, multikey=field.mask != 0)
     if field.places is not None:
-        # A shape has many cells, so no two conditions may be put together.
+        # A shape is indexed under many cells, so the bounds of two conditions cannot be
+        # intersected.
         nodes = [one.node for one in found if not isinstance(one.node, ExprComparison)]
         return [_Choice(field.places(node)) for node in nodes]
     if not field.mask:
@@ -297,7 +295,8 @@ def _choices(
 def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice:
     parts = [_bounds_of(predicate, scope) for predicate in found]
     if field.mask and _has_position(field.path):
-        # A position names an element for the index, but its missing field for a filter as well.
+        # The index reads a numeric component as an array index. A filter also reads it as a field
+        # name, which may be missing.
         parts = [part if part.present else UNBOUNDED for part in parts]
     if field.points_only:
         pairs = [(one, part) for one, part in zip(found, parts, strict=True) if part.is_points]

@@ -1,11 +1,11 @@
-"""Index bounds: which values of a field a predicate lets through, as intervals of order keys.
+"""Index bounds of a single field: interval arithmetic and the intervals for each operator.
 
-`field_bounds` reads one node of a filter's tree for one path. Its result is a *superset*: a
-document that matches has at least one index key within it, arrays, missing fields and all. It
-is *exact* when every key within it belongs to a document that matches, so that nothing has to
-be looked at again; only exact bounds may be complemented for `$not`.
+`field_bounds` translates one filter node on one path. The result is a superset: every matching
+document has at least one index key within it, even with arrays and missing fields. Bounds are exact
+if every key within them belongs to a matching document, so that no recheck is needed. Only exact
+bounds may be complemented for `$not`.
 
-An interval lies between two *cuts*: `(key, 0)` just before a value, `(key, 1)` just after it.
+An interval lies between two cuts. `(key, 0)` is just before a value and `(key, 1)` just after it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Cut: TypeAlias = tuple[bytes, int]
 
 
 class Interval(Struct, frozen=True):
-    """The values between two cuts; the values at its ends are kept to be shown."""
+    """The values between two cuts. The endpoint values are kept for `explain`."""
 
     low: Cut
     high: Cut
@@ -41,12 +41,12 @@ class Interval(Struct, frozen=True):
 
     @property
     def is_point(self) -> bool:
-        """It holds exactly one value (and those that compare equal)."""
+        """Whether it contains only one value and the values that compare equal to it."""
         return self.low[0] == self.high[0]
 
 
 Intervals: TypeAlias = tuple[Interval, ...]
-"""Disjoint and ascending."""
+"""Disjoint intervals in ascending order."""
 
 MIN_KEY: Final = order.key(MinKey())
 MAX_KEY: Final = order.key(MaxKey())
@@ -56,13 +56,12 @@ NOTHING: Final[Intervals] = ()
 
 
 class FieldBounds(Struct, frozen=True):
-    """What one or more predicates say of one field.
+    """The bounds of one or more predicates on one field.
 
-    Args:
-        intervals: The values that keys of matching documents have.
-        exact: Every key within the intervals belongs to a document that matches.
-        present: Documents without the field cannot match.
-
+    Attributes:
+        intervals: The intervals in which every matching document has a key.
+        exact: Whether every key within the intervals belongs to a matching document.
+        present: Whether a matching document must have the field.
     """
 
     intervals: Intervals
@@ -71,30 +70,30 @@ class FieldBounds(Struct, frozen=True):
 
     @property
     def is_full(self) -> bool:
-        """They exclude no value at all."""
+        """Whether the bounds include all values."""
         parts = self.intervals
         return len(parts) == 1 and parts[0].low == ALL[0].low and parts[0].high == ALL[0].high
 
     @property
     def is_points(self) -> bool:
-        """They are single values only."""
+        """Whether all intervals are points."""
         return all(interval.is_point for interval in self.intervals)
 
 
 UNBOUNDED: Final = FieldBounds(ALL)
 
 
-# Algebra of intervals.
+# Interval arithmetic
 
 
 def point(value: Any, collation: Collation | None = None) -> Interval:
-    """Return the interval of one value."""
+    """Return the interval that contains just one value."""
     key = order.key(value, collation)
     return Interval((key, 0), (key, 1), value, value)
 
 
 def union(parts: Iterable[Interval]) -> Intervals:
-    """Return any intervals sorted, with those that meet or overlap made one."""
+    """Sort intervals and merge those that touch or overlap."""
     merged: list[Interval] = []
     for interval in sorted(parts, key=lambda part: part.low):
         if merged and interval.low <= merged[-1].high:
@@ -107,7 +106,6 @@ def union(parts: Iterable[Interval]) -> Intervals:
 
 
 def intersect(left: Intervals, right: Intervals) -> Intervals:
-    """Return what lies in both."""
     found: list[Interval] = []
     i = j = 0
     while i < len(left) and j < len(right):
@@ -124,7 +122,7 @@ def intersect(left: Intervals, right: Intervals) -> Intervals:
 
 
 def complement(intervals: Intervals) -> Intervals:
-    """Return everything from MinKey to MaxKey that does not lie in the intervals."""
+    """Return the intervals between MinKey and MaxKey that the given ones do not cover."""
     whole = ALL[0]
     low, low_value = whole.low, whole.low_value
     found: list[Interval] = []
@@ -138,18 +136,18 @@ def complement(intervals: Intervals) -> Intervals:
 
 
 def contains(intervals: Intervals, key: bytes) -> bool:
-    """Tell whether a value's key lies in the intervals."""
+    """Return whether an encoded value lies in one of the intervals."""
     at = (key, 0)
     return any(interval.low <= at < interval.high for interval in intervals)
 
 
 def is_within(inner: Intervals, outer: Intervals) -> bool:
-    """Tell whether `outer` holds everything that `inner` does."""
+    """Return whether `inner` is a subset of `outer`."""
     shared = intersect(inner, outer)
     return [(i.low, i.high) for i in shared] == [(i.low, i.high) for i in inner]
 
 
-# The least and greatest values of each type: (low, high, whether high itself belongs).
+# The range of each canonical type: (low, high, whether high is inclusive).
 
 _NO_ID: Final = ObjectId(bytes(12))
 _EXTENTS: Final[dict[int, tuple[Any, Any, bool]]] = {
@@ -171,7 +169,7 @@ _EXTENTS: Final[dict[int, tuple[Any, Any, bool]]] = {
     order.RANK_CODE_WITH_SCOPE: (Code("", {}), MaxKey(), False),
     order.RANK_MAX_KEY: (MaxKey(), MaxKey(), True),
 }
-"""NaN lies below the numbers' extent: no inequality with a number lets it through."""
+"""NaN sorts below the range of numbers, because no inequality with a number matches it."""
 
 _RANK_OF_TYPE: Final[dict[int, int]] = {
     -1: order.RANK_MIN_KEY,
@@ -195,7 +193,7 @@ _RANK_OF_TYPE: Final[dict[int, int]] = {
     19: order.RANK_NUMBER,
     127: order.RANK_MAX_KEY,
 }
-"""BSON type codes with the ranks they sort under; arrays have keys of every rank."""
+"""The sort rank of each BSON type code. Arrays are omitted: their keys can have any rank."""
 
 
 def of_rank(rank: int) -> Interval:
@@ -206,16 +204,15 @@ def of_rank(rank: int) -> Interval:
     return Interval((order.key(low), 0), (order.key(high), int(inclusive)), low, high)
 
 
-# Predicates.
+# Bounds of predicates
 
 
 class Scope(Struct, frozen=True):
-    """For which index field bounds are wanted.
+    """The properties of the index field for which bounds are computed.
 
-    Args:
-        collation: The index's collation (the query's is the same, or no string is compared).
-        multikey: Some document has an array on the field's path, so it has several keys.
-
+    Attributes:
+        collation: The index's collation, which equals the query's if strings are compared.
+        multikey: Whether some document has an array on the field's path, and so several keys.
     """
 
     collation: Collation | None = None
@@ -223,12 +220,9 @@ class Scope(Struct, frozen=True):
 
 
 def field_bounds(node: tree.Node, scope: Scope) -> FieldBounds:
-    """Return the bounds a predicate gives for its path, `UNBOUNDED` if none.
+    """Return the bounds of a predicate, or `UNBOUNDED` if it provides none.
 
-    Args:
-        node: A predicate with a path, or a combination of predicates all on that one path.
-        scope: The index field.
-
+    `node` is a predicate on the field's path or a logical combination of such predicates.
     """
     found = _BOUNDS.get(type(node))
     return UNBOUNDED if found is None else found(node, scope)
@@ -246,11 +240,11 @@ def _compare(node: tree.Compare, scope: Scope) -> FieldBounds:
     if kind is MinKey or kind is MaxKey:
         return _beyond_extreme(op, kind)
     if value is None:
-        # `$gte` and `$lte` of null let undefined through, as they do missing fields.
+        # `$gte` and `$lte` null also match undefined and missing fields.
         both = union((point(UNDEFINED), point(None)))
         return _bounds(both if op in ("$gte", "$lte") else NOTHING, exact=False)
     if kind is list:
-        # Compared with the array as a whole, of which the index has no key.
+        # The comparison is with the whole array, for which the index has no key.
         return UNBOUNDED
     if _is_nan(value):
         return _bounds((point(value),) if op in ("$gte", "$lte") else NOTHING, exact=True)
@@ -265,7 +259,7 @@ def _compare(node: tree.Compare, scope: Scope) -> FieldBounds:
 
 
 def _beyond_extreme(op: str, kind: type) -> FieldBounds:
-    """Bounds of comparisons with MinKey and MaxKey, which hold across types."""
+    """Return the bounds of a comparison with MinKey or MaxKey, which applies to all types."""
     if op in ("$gt", "$gte") if kind is MinKey else op in ("$lt", "$lte"):
         return UNBOUNDED
     if op in ("$gte", "$lte"):
@@ -280,16 +274,16 @@ def _is_nan(value: Any) -> bool:
 
 
 def _points(values: Iterable[Any], scope: Scope) -> FieldBounds:
-    """Return the bounds of equality with one of some values."""
+    """Return the bounds of equality with any of the values."""
     parts: list[Interval] = []
     exact = True
     for value in values:
         if value is None:
-            # Null's key stands for a missing field too, and behind an array for an element
-            # that is no object, which does not match.
+            # The null key also represents a missing field and, in an array on the path, a
+            # non-object element, which does not match.
             exact = exact and not scope.multikey
         elif type(value) is list:
-            # An array has the keys of its elements; as an element itself it has its own.
+            # An array is indexed under its elements, or whole if it is nested in another array.
             exact = False
             parts.append(point(value[0] if value else UNDEFINED, scope.collation))
         parts.append(point(value, scope.collation))
@@ -327,7 +321,7 @@ def _regex(node: tree.Regex, scope: Scope) -> FieldBounds:
 
 
 def _text_after(prefix: str) -> Any:
-    """Return the least value above all strings with this prefix."""
+    """Return the smallest value that is greater than all strings with this prefix."""
     while prefix:
         code = ord(prefix[-1]) + 1
         if code <= _CODE_POINT_MAX:
@@ -355,7 +349,7 @@ def _type(node: tree.Type, _scope: Scope) -> FieldBounds:
 
 
 _SOLE_TYPES: Final = frozenset((-1, 3, 5, 7, 8, 9, 11, 12, 13, 15, 17, 127))
-"""Type codes that share their rank with no other and whose keys stand for nothing else."""
+"""The type codes whose sort rank contains only keys of that type, so their bounds are exact."""
 
 
 def _number(_node: Any, _scope: Scope) -> FieldBounds:
@@ -368,7 +362,7 @@ def _bits(_node: Any, _scope: Scope) -> FieldBounds:
 
 
 def _elem_match_value(node: tree.ElemMatchValue, scope: Scope) -> FieldBounds:
-    """One element satisfies all: here bounds may be intersected whatever the index holds."""
+    """Intersect the children's bounds. One element satisfies all, even in a multikey index."""
     intervals = ALL
     for child in node.children:
         if _looks_into_arrays(child):
@@ -378,7 +372,7 @@ def _elem_match_value(node: tree.ElemMatchValue, scope: Scope) -> FieldBounds:
 
 
 def _looks_into_arrays(node: tree.Node) -> bool:
-    """Tell whether a predicate on an element is about an array that the element itself is."""
+    """Return whether a predicate on an array element requires the element to be an array."""
     if isinstance(node, tree.Not):
         return _looks_into_arrays(node.child)
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
@@ -392,14 +386,14 @@ def _not(node: tree.Not, scope: Scope) -> FieldBounds:
     inner = field_bounds(node.child, scope)
     if not inner.exact:
         return UNBOUNDED
-    # Behind arrays a key outside may have another beside it that is inside.
+    # In a multikey index, a document may have keys both inside and outside the bounds.
     return _bounds(complement(inner.intervals), exact=not scope.multikey)
 
 
 def _and(node: tree.And, scope: Scope) -> FieldBounds:
     parts = [field_bounds(child, scope) for child in node.children]
     if scope.multikey and len(parts) > 1:
-        # Different elements may satisfy different conditions: only one of them can bound.
+        # Different elements may satisfy different conditions, so only one provides the bounds.
         best = min(parts, key=looseness)
         present = any(part.present for part in parts)
         return FieldBounds(best.intervals, present=present)
@@ -407,7 +401,7 @@ def _and(node: tree.And, scope: Scope) -> FieldBounds:
 
 
 def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
-    """Return the bounds of values that satisfy several predicates at once."""
+    """Intersect the bounds of predicates that one value must satisfy together."""
     intervals, exact, present = ALL, True, False
     for part in parts:
         intervals = intersect(intervals, part.intervals)
@@ -429,7 +423,7 @@ def _always(node: tree.Always, _scope: Scope) -> FieldBounds:
 
 
 def looseness(bounds: FieldBounds) -> tuple[int, int]:
-    """Rank bounds by how much they are likely to let through, the tightest first."""
+    """Return a sort key that orders bounds by estimated selectivity, tightest first."""
     count = len(bounds.intervals)
     if bounds.is_points:
         return (0, count)
@@ -442,7 +436,7 @@ def looseness(bounds: FieldBounds) -> tuple[int, int]:
 
 
 def _is_extent(interval: Interval) -> bool:
-    """Tell whether an end of an interval is the end of a type."""
+    """Return whether an interval extends to the end of a type's range."""
     return interval.low[0] in _ENDS or interval.high[0] in _ENDS
 
 

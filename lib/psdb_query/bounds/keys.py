@@ -1,7 +1,7 @@
-"""Where the components of a compound index key end.
+"""Splitting an encoded compound index key into its components.
 
-Keys of `psdb_base.order` are prefix-free, so a concatenation can be taken apart again; a
-component of a descending field has all its bytes inverted.
+The encodings of `psdb_base.order` are prefix-free, so their concatenation can be split without
+delimiters. All bytes of a descending component are inverted.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _FIXED: Final[dict[int, int]] = {
         order.RANK_MAX_KEY: 0,
     }.items()
 }
-"""Lead byte → how many bytes follow it, for the types of one size."""
+"""The payload length for each type byte whose values have a fixed size."""
 _NUMBER: Final = order.RANK_NUMBER + _BIAS
 _STRING: Final = order.RANK_STRING + _BIAS
 _OBJECT: Final = order.RANK_OBJECT + _BIAS
@@ -35,11 +35,11 @@ _REGEX: Final = order.RANK_REGEX + _BIAS
 _DB_POINTER: Final = order.RANK_DB_POINTER + _BIAS
 _CODE: Final = order.RANK_CODE + _BIAS
 _POSITIVE: Final = 0x80
-"""Least first byte of the double of a number that is not negative."""
+"""The smallest first byte of the encoded double of a non-negative number."""
 
 
 def component_ends(key: bytes, descending: tuple[bool, ...]) -> list[int]:
-    """Return where each component of a key ends; the last end may lie before the key's."""
+    """Return the end offset of each component. The key may continue after the last one."""
     ends = []
     at = 0
     inverted: bytes | None = None
@@ -55,7 +55,7 @@ def component_ends(key: bytes, descending: tuple[bool, ...]) -> list[int]:
 
 
 def split(key: bytes, descending: tuple[bool, ...]) -> list[bytes]:
-    """Return the components of a key, each as `order.key` made it (not inverted)."""
+    """Return the components of a key in the ascending encoding of `order.key`."""
     start = 0
     parts = []
     for end, down in zip(component_ends(key, descending), descending, strict=True):
@@ -66,12 +66,12 @@ def split(key: bytes, descending: tuple[bool, ...]) -> list[bytes]:
 
 
 def component_end(key: bytes, start: int) -> int:
-    """Return where the component that begins at `start` ends (in an ascending field)."""
+    """Return the end offset of the ascending component that begins at `start`."""
     return _end(key[start], key, start + 1)
 
 
 def _end(lead: int, key: bytes, at: int) -> int:
-    """Return where a value's key ends, given its lead byte and where its rest begins."""
+    """Return the end offset of a value, given its type byte and the offset of its payload."""
     size = _FIXED.get(lead)
     if size is not None:
         return at + size
@@ -91,7 +91,7 @@ def _end(lead: int, key: bytes, at: int) -> int:
         return key.index(0, key.index(0, at) + 1) + 1
     if lead == _DB_POINTER:
         return at + 4 + int.from_bytes(key[at : at + 4], "big") + 12
-    # Code with scope: its text, then its scope as an object.
+    # Code with scope: the code string followed by the scope object.
     return _object_end(key, key.index(b"\0\0", at) + 3)
 
 

@@ -1,11 +1,11 @@
-"""Bounds of an index as ranges of its byte keys, and the check of what ranges cannot say.
+"""Conversion of index bounds to ranges of encoded keys, with a skip scan for the other fields.
 
-A compound key is its components one after another. Ranges cover leading fields with single
-values, then one field with intervals; what later fields ask is checked key by key, and a key
-that fails tells where the next possible one is, so that a scan skips what lies between.
+A compound key is the concatenation of its components. Ranges cover the leading fields that have
+point bounds and then one field with intervals. Bounds on later fields are checked for each key. A
+key that fails the check yields the next possible key, to which the scan can seek.
 
-Ranges are half open, `low <= key < high`. No component begins with the byte FF (inverted ones
-neither), so `prefix + FF` lies behind every key that begins with `prefix`.
+Ranges are half-open: `low <= key < high`. No component starts with the byte FF, even when inverted,
+so `prefix + FF` sorts after every key that starts with `prefix`.
 """
 
 from __future__ import annotations
@@ -24,18 +24,17 @@ Range: TypeAlias = tuple[bytes, bytes]
 
 BEHIND: Final = b"\xff"
 RANGES_MAX: Final = 100_000
-"""More ranges than this are replaced by one around them and a check of each key."""
+"""Above this number of ranges, one enclosing range and a per-key check are used instead."""
 
 PointKey: TypeAlias = Callable[[Any], bytes]
 
 
 class Column(Struct, frozen=True):
-    """One field of an index as ranges see it.
+    """The encoding of one index field.
 
-    Args:
-        descending: Its components are inverted.
-        point_key: Makes the component of a value where `order.key` does not (hashed fields).
-
+    Attributes:
+        descending: Whether its bytes are inverted.
+        point_key: Encodes a value in place of `order.key`, as for a hashed field.
     """
 
     descending: bool = False
@@ -43,13 +42,12 @@ class Column(Struct, frozen=True):
 
 
 class KeyRanges(Struct, frozen=True):
-    """Where to look in an index.
+    """The parts of an index that a scan must read.
 
-    Args:
-        ranges: Ascending and disjoint, in the index's own order.
-        check: Tests keys within the ranges; None when all of them belong.
-        points: How many leading fields have single values only.
-
+    Attributes:
+        ranges: Disjoint key ranges, ascending in index order.
+        check: The check for keys within the ranges, or None if all of them are in bounds.
+        points: The number of leading fields that have point bounds.
     """
 
     ranges: tuple[Range, ...]
@@ -58,7 +56,7 @@ class KeyRanges(Struct, frozen=True):
 
 
 def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[Column]) -> KeyRanges:
-    """Turn the bounds of an index's fields into ranges of its keys."""
+    """Convert the bounds of an index's fields to ranges of encoded keys."""
     fields = [_byte_intervals(part, column) for part, column in zip(bounds, columns, strict=True)]
     prefixes, at = [b""], 0
     while at < len(fields) and bounds[at].is_points:
@@ -105,13 +103,12 @@ def _inverted(interval: Interval) -> Range:
 
 
 class KeyCheck:
-    """Tests the components of keys that ranges leave open.
+    """Checks the bounds of the key components that the ranges do not constrain.
 
     Args:
-        fields: Byte intervals of every field of the index.
-        columns: The index's fields.
-        checked: Numbers of the fields to test, ascending.
-
+        fields: The encoded intervals of every field of the index.
+        columns: The encoding of every field.
+        checked: The positions of the fields to check, in ascending order.
     """
 
     __slots__ = ("_descending", "_fields")
@@ -127,7 +124,7 @@ class KeyCheck:
         ]
 
     def ahead(self, key: bytes) -> bytes | None:
-        """Return None if a key belongs, else the least key from which others may (forward)."""
+        """Return None if a key is in bounds, else the key at which a forward scan resumes."""
         ends = component_ends(key, self._descending)
         for number, lows, highs in self._fields:
             start = ends[number - 1] if number else 0
@@ -140,7 +137,7 @@ class KeyCheck:
         return None
 
     def behind(self, key: bytes) -> bytes | None:
-        """Return None if a key belongs, else the key below which others may (backward)."""
+        """Return None if a key is in bounds, else the key below which a backward scan resumes."""
         ends = component_ends(key, self._descending)
         for number, lows, highs in self._fields:
             start = ends[number - 1] if number else 0

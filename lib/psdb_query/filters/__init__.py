@@ -1,7 +1,7 @@
-"""Filters: MongoDB's query language compiled once per shape.
+"""Query filters: the parser, syntax tree and evaluators for MongoDB's match expressions.
 
-`compile_filter` gives a `Filter` whose `matches` is a plain closure, together with
-the parsed tree that the planner, the router and upserts read.
+`compile_filter` returns a `Filter`. Its `matches` attribute is a compiled predicate, and its `tree`
+is the syntax tree that the planner, the router and upserts analyze.
 """
 
 from psdb_query.filters.filter import Filter, compile_filter

@@ -1,7 +1,8 @@
-"""Filters over many documents at once: by columns, as far as their conditions have any.
+"""Vectorized filter evaluation over batches of documents.
 
-Each condition narrows down a list of places, and the next one looks at those that are left. What
-needs whole documents (`$expr`, scripts, positions in arrays) calls the compiled match.
+Conditions are evaluated on columns where possible. Each one narrows a selection vector, the list of
+row numbers that still match. Conditions that need whole documents, such as `$expr`, JavaScript and
+paths with array indexes, use the per-document predicate afterward.
 """
 
 from __future__ import annotations
@@ -19,20 +20,20 @@ from psdb_query.filters.columns import Column, Columns, Places, columns_of, has_
 from psdb_query.filters.kernels import KERNELS
 
 Batch: TypeAlias = Callable[[list[Any], Env], list[Any]]
-"""`(documents, env) -> those that match`."""
+"""A function of documents and an environment that returns the matching documents."""
 Narrow: TypeAlias = Callable[[Columns, Places], Places]
-"""Returns those of some places that match."""
+"""A function that returns the matching subset of the selected rows."""
 
 
 class Sieve(Struct, frozen=True):
-    """A condition that is answered from the columns of these paths."""
+    """A condition that is evaluated on the columns of `paths`."""
 
     paths: frozenset[str]
     narrow: Narrow
 
 
 class Scan(Struct, frozen=True):
-    """A filter in two parts, either of which may be absent: what columns answer, and the rest."""
+    """A filter split into a columnar part and a per-document remainder. Either may be None."""
 
     sieve: Sieve | None
     rest: Batch | None
@@ -48,7 +49,6 @@ class Scan(Struct, frozen=True):
 
 
 def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
-    """Compile a filter for batches."""
     parts = [(part, _sieve(part, ctx)) for part in _conjuncts(node)]
     cheap_first = sorted(parts, key=lambda pair: isinstance(pair[0], tree.Regex))
     sieves = [sieve for _, sieve in cheap_first if sieve is not None]
@@ -78,7 +78,7 @@ def _by_documents(node: tree.Node, ctx: CompileContext) -> Batch:
 
 
 def _sieve(node: Any, ctx: CompileContext) -> Sieve | None:
-    """Compile a condition for columns; None where a part of it has none."""
+    """Compile a condition for columnar evaluation, or return None if that is impossible."""
     if is_leaf(node):
         return _leaf(node, ctx) if has_column(node.path) else None
     if type(node) not in _JOINS:
@@ -164,13 +164,13 @@ def _leaf(node: Any, ctx: CompileContext) -> Sieve:
 
 
 def _within(path: str, inner: Sieve, otherwise: Narrow) -> Narrow:
-    """Answer an `$elemMatch` from the columns of the elements, where these are all objects."""
+    """Evaluate `$elemMatch` on columns of the array elements, if all of them are objects."""
 
     def narrow(columns: Columns, places: Places) -> Places:
         elements = columns[path].elements
         if not elements.kinds <= {dict}:
             return otherwise(columns, places)
-        if not elements.inner.keys() >= inner.paths:  # others go: nobody counts their memory
+        if not elements.inner.keys() >= inner.paths:  # replace them: this cache has no memory limit
             elements.inner = columns_of(elements.values, inner.paths)
         found = inner.narrow(elements.inner, elements.indexes_of(places))
         return list(dict.fromkeys([elements.owners[at] for at in found]))

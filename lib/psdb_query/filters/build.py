@@ -1,7 +1,7 @@
-"""The tree compiled to closures: one row of `COMPILERS` a kind of node.
+"""Compilation of a filter's syntax tree to closures, with one `COMPILERS` entry per node class.
 
-A *match* takes `(document, env)`; a *test* takes one value (see `traverse`). Nodes with a path
-have both: the test of the value at the end, and the match that walks a document to it.
+A `Match` is a predicate on a document and an environment. A `Test` is a predicate on one value. A
+node with a path has both: its match traverses the path and applies its test; see `traverse`.
 """
 
 from __future__ import annotations
@@ -23,29 +23,29 @@ _NO_ENV: Final[Env] = {}
 
 
 def compile_match(node: tree.Node, ctx: CompileContext) -> Match:
-    """Compile a node to a test of whole documents."""
+    """Compile a node to a predicate on documents."""
     return COMPILERS[type(node)](node, ctx)
 
 
 def compile_test(node: Any, ctx: CompileContext) -> Test:
-    """Compile a node with a path to a test of the value at its end."""
+    """Compile a node to a predicate on the value at the end of its path."""
     return TESTS[type(node)](node, ctx)
 
 
 def is_leaf(node: tree.Node) -> bool:
-    """Tell whether a node is one test of what its path gives."""
+    """Return whether a node applies one test to the values of one path."""
     return COMPILERS[type(node)] is _match_leaf
 
 
 def looks_at_elements(node: Any) -> bool:
-    """Tell whether an array at the end of the path gives its elements to the test as well."""
+    """Return whether the node also tests the elements of an array at the end of its path."""
     return type(node) not in _WHOLE_ARRAY
 
 
 _WHOLE_ARRAY: Final = frozenset({tree.ElemMatchObject, tree.ElemMatchValue, tree.Size})
 
 
-# Tests of values.
+# Predicates on values
 
 
 def _test_compare(node: tree.Compare, ctx: CompileContext) -> Test:
@@ -114,7 +114,7 @@ def _test_elem_match_value(node: tree.ElemMatchValue, ctx: CompileContext) -> Te
 def elem_match_position(
     node: tree.ElemMatchObject | tree.ElemMatchValue, ctx: CompileContext
 ) -> Callable[[Any], int | None]:
-    """Compile an `$elemMatch` to a function giving the index of the first matching element."""
+    """Compile `$elemMatch` to a function that returns the index of the first matching element."""
     if isinstance(node, tree.ElemMatchValue):
         tests = [compile_test(child, ctx) for child in node.children]
 
@@ -136,7 +136,7 @@ def elem_match_position(
                     if match(element, _NO_ENV):
                         return index
                 elif kind is list:
-                    # An array is looked into as a document whose names are the positions.
+                    # A nested array is matched as a document whose field names are its indexes.
                     if match({str(at): item for at, item in enumerate(element)}, _NO_ENV):
                         return index
         return None
@@ -196,10 +196,10 @@ TESTS: Final[dict[type, Callable[[Any, CompileContext], Test]]] = {
     tree.Size: _test_size,
     tree.Type: _test_type,
 }
-"""Nodes that can look at a single value (those a `$elemMatch` of values may hold)."""
+"""The nodes that can test a single value, as the value form of `$elemMatch` requires."""
 
 
-# Matches of documents.
+# Predicates on documents
 
 
 def _match_leaf(node: Any, ctx: CompileContext) -> Match:
@@ -212,7 +212,7 @@ def _match_leaf(node: Any, ctx: CompileContext) -> Match:
     if not elements:
         return lambda document, _env: test(document.get(name, MISSING))
 
-    # What `match_path` gives for one field, without a call between.
+    # `match_path` for a top-level field, inlined to save a call.
     def match_field(document: Any, _env: Env) -> bool:
         value = document.get(name, MISSING)
         if value.__class__ is list:

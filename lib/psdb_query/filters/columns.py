@@ -1,7 +1,7 @@
-"""What one path gives in many documents, as a list: a scan goes over that, not over documents.
+"""Columnar representation of a batch: the values of one path across many documents.
 
-Documents are known by their *place* in their batch. A path is walked by the rules of `traverse`,
-but for positions in arrays: paths that name one have no column.
+A document is identified by its row number in the batch. Paths follow the rules of `traverse`,
+except that a path with an array index has no column.
 """
 
 from __future__ import annotations
@@ -14,20 +14,19 @@ from psdb_base.paths import array_index
 from psdb_base.values import MISSING
 
 Places: TypeAlias = Sequence[int]
-"""Ascending, and none twice."""
+"""A selection vector: distinct row numbers in ascending order."""
 Columns: TypeAlias = dict[str, "Column"]
-"""Of the same documents, by path."""
+"""The columns of one batch, by path."""
 
 
 class Column:
-    """Values, each with the place of its document.
+    """The values of one path, each with the row number of its document.
 
     Attributes:
-        values: An array at the path's end is one of them, and so is `MISSING`.
-        owners: Their places, ascending. A range where each document has one value.
-        kinds: The types that the values may have.
-        inner: Where the values are objects: the columns that were last made of them.
-
+        values: The values, including `MISSING` and unexpanded arrays at the end of the path.
+        owners: The row of each value, ascending. It is a range if each row has exactly one value.
+        kinds: A superset of the types of the values.
+        inner: If the values are objects, the most recently built columns of their fields.
     """
 
     __slots__ = ("_elements", "inner", "kinds", "owners", "values")
@@ -41,7 +40,7 @@ class Column:
 
     @property
     def elements(self) -> Column:
-        """The elements of the values that are arrays."""
+        """The column of the elements of all array values."""
         if self._elements is None:
             arrays = self.values
             if self.kinds != {list}:
@@ -51,7 +50,7 @@ class Column:
         return self._elements
 
     def indexes_of(self, places: Places) -> Sequence[int]:
-        """Return where the values of some documents stand."""
+        """Return the indexes in `values` that belong to the given rows."""
         if type(self.owners) is range:
             return places
         everywhere = range(len(self.values))
@@ -61,7 +60,7 @@ class Column:
         return list(compress(everywhere, map(set(places).__contains__, self.owners)))
 
     def only(self, places: Places) -> Column:
-        """Return the values of some documents."""
+        """Return the column restricted to the given rows."""
         indexes, values, owners = self.indexes_of(places), self.values, self.owners
         if len(indexes) == len(values):
             return self
@@ -69,7 +68,7 @@ class Column:
         return Column([values[at] for at in indexes], left, self.kinds)
 
     def patch(self, places: Places, newer: Column) -> bool:
-        """Take the values of some documents anew; False unless each has, and had, just one."""
+        """Replace the values of some rows. Return False unless both columns have one per row."""
         if type(self.owners) is not range or type(newer.owners) is not range:
             return False
         for place, value in zip(places, newer.values, strict=True):
@@ -78,7 +77,7 @@ class Column:
         return True
 
     def field(self, name: str) -> Column:
-        """Go one step further along a path."""
+        """Return the column for the next path component."""
         values, owners = self.values, self.owners
         if self.kinds == {list} and self.elements.kinds <= {dict}:
             values, owners = self.elements.values, self.elements.owners
@@ -87,7 +86,7 @@ class Column:
         return Column([value.get(name, MISSING) for value in values], owners)
 
     def _objects(self) -> tuple[list[Any], Sequence[int]]:
-        """Return what is looked into: of an array its objects, for a scalar an empty one."""
+        """Return the objects to descend into: those in arrays, and an empty one for a scalar."""
         if list not in self.kinds:
             return [value if type(value) is dict else {} for value in self.values], self.owners
         objects, owners = [], []
@@ -102,12 +101,11 @@ class Column:
 
 
 def has_column(path: str) -> bool:
-    """Tell whether no part of a path may be a position in an array."""
+    """Return whether the path has no component that could be an array index."""
     return all(array_index(part) is None for part in path.split(".")[1:])
 
 
 def columns_of(documents: list[Any], paths: Iterable[str]) -> Columns:
-    """Return the columns of some paths."""
     columns: Columns = {}
     for path in paths:
         first, *rest = path.split(".")

@@ -1,7 +1,7 @@
-"""Why a document fails a validator: `errInfo` in the shape of MongoDB 5.0 and later.
+"""Document validation errors: the `errInfo` details that MongoDB 5.0 and later return.
 
-Each kind of node describes itself twice: why it does not hold, and (beneath a negation) why it
-does. Where a condition saw several values through an array, all are shown (up to ten).
+Each node class can explain why it failed and, under a negation, why it matched. If a condition
+compared several values of an array, up to ten of them are reported.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from psdb_query.filters.traverse import match_path
 from psdb_query.filters.types import TYPE_NAMES
 
 _BYTES_MAX: Final = 12 * 1024 * 1024
-"""A larger description is given without the values."""
+"""If the details exceed this size, the values are omitted from them."""
 _VALUES_MAX: Final = 10
-"""So many considered values are shown."""
+"""The maximum length of `consideredValues`."""
 
 
 class _Case(Struct, frozen=True):
-    """What all descriptions are made from."""
+    """The document being explained, with the context for evaluating conditions on it."""
 
     document: Document
     env: Env
@@ -40,7 +40,7 @@ class _Case(Struct, frozen=True):
 
 
 def explain_failure(node: tree.Node, document: Document, env: Env, ctx: CompileContext) -> Document:
-    """Return `{failingDocumentId, details}` for a document that a literal tree does not match."""
+    """Return `{failingDocumentId, details}`. The tree must be parsed with `literal=True`."""
     details = _describe(node, _Case(document, env, ctx), inverted=False)
     found = {"failingDocumentId": document.get("_id"), "details": details}
     try:
@@ -67,7 +67,7 @@ def _without_values(value: Any) -> Any:
 
 
 def _describe(node: tree.Node, case: _Case, *, inverted: bool) -> Document:
-    """Describe why a node does not hold or, `inverted`, why it does."""
+    """Explain why a node fails or, if `inverted`, why it matches."""
     writer = _WRITERS.get(type(node))
     if writer is not None:
         return writer(node, case, inverted)
@@ -75,7 +75,7 @@ def _describe(node: tree.Node, case: _Case, *, inverted: bool) -> Document:
 
 
 def _clauses(children: tuple[tree.Node, ...], case: _Case, *, wanted: bool) -> list[Document]:
-    """Describe those children whose outcome is `wanted`, by index."""
+    """Explain the children whose result equals `wanted`, with their indexes."""
     return [
         {"index": index, "details": _describe(child, case, inverted=wanted)}
         for index, child in enumerate(children)
@@ -84,7 +84,7 @@ def _clauses(children: tuple[tree.Node, ...], case: _Case, *, wanted: bool) -> l
 
 
 def _outcome(node: tree.Node, case: _Case, *, wanted: bool) -> bool:
-    """Tell whether a node holds; one that cannot be evaluated counts as what is to be told."""
+    """Evaluate a node. An error counts as `wanted`, so that it appears in the details."""
     try:
         return case.holds(node)
     except MongoError:
@@ -196,11 +196,11 @@ _WRITERS: Final[dict[type, _Writer]] = {
 }
 
 
-# Conditions on a path.
+# Conditions on a path
 
 
 class _Words(Struct, frozen=True):
-    """What is said of a condition's outcome, and the types it expects."""
+    """An operator's `reason` texts for failure and success, and the types that it expects."""
 
     failed: str
     held: str
@@ -299,9 +299,9 @@ def _shown_types(types: list[str]) -> Document:
 
 
 def _values_at(path: str, document: Document, *, elements: bool) -> list[Any] | None:
-    """Return the values that a condition looked at; None where the path leads nowhere.
+    """Return the values that a condition compared, or None if the path yields none.
 
-    Elements stand for their array if the condition looks at them.
+    If `elements` is true, an array is replaced by its elements.
     """
     found: list[Any] = []
 
@@ -315,7 +315,7 @@ def _values_at(path: str, document: Document, *, elements: bool) -> list[Any] | 
 
     entered: list[bool] = []
     walk = match_path(tuple(path.split(".")), collect, elements=False)
-    # Compiling asks about a missing value; only what the walk itself finds counts.
+    # `match_path` calls the test with MISSING at compile time; discard that call.
     found.clear()
     walk(document)
     return found if found or entered else None

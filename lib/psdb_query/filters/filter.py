@@ -1,4 +1,4 @@
-"""`compile_filter` and what it returns."""
+"""The compiled filter and its entry point, `compile_filter`."""
 
 from __future__ import annotations
 
@@ -19,27 +19,26 @@ from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
 
 _FEW: Final = 32
-"""For fewer documents than this, columns do not pay."""
+"""Below this batch size, columnar evaluation is slower than matching each document."""
 
 
 class Filter:
     """A compiled filter.
 
     Attributes:
-        spec: The filter as given.
-        tree: Its parsed form.
-        matches: `(document, env) -> bool`.
-        paths: Dotted paths it reads; `""` stands for the whole document.
-        is_scripted: It is costly or loops over arrays, and a script engine is there: it should be
-            evaluated away from the event loop.
-        is_trivial: Every document matches.
-        is_costly: A single document may take long (a script, a regular expression that
-            backtracks): a scan should yield after few documents.
-        guard: A condition of the server's own, if there is one: who reads step by step asks it
-            before each step whether all is still there.
-        near: The `$near` or `$nearSphere` condition, if there is one: the executor sorts by it.
-        text: The `$text` condition, if there is one: a text index answers it.
-
+        spec: The filter as the client sent it.
+        tree: Its syntax tree.
+        matches: The predicate, a function of a document and an environment.
+        paths: The dotted paths that it reads; `""` stands for the whole document.
+        is_scripted: Whether it should be evaluated off the event loop, because it is costly or
+            loops over arrays and a script engine is available.
+        is_trivial: Whether every document matches.
+        is_costly: Whether one document may take long, as with JavaScript or a backtracking regular
+            expression. A scan should then yield frequently.
+        guard: The server's additional condition, or None. An incremental reader calls its `verify`
+            method before each step.
+        near: The `$near` or `$nearSphere` condition, by which the executor sorts, or None.
+        text: The `$text` condition, which requires a text index, or None.
     """
 
     __slots__ = (
@@ -87,7 +86,7 @@ class Filter:
 
     @property
     def scan(self) -> Scan:
-        """Its form for many documents at once, compiled when it is first needed."""
+        """The batch evaluator, compiled on first use."""
         if self._scan is None:
             self._scan = compile_scan(self.tree, self._ctx)
         return self._scan
@@ -99,9 +98,9 @@ class Filter:
         return self.scan.batch(documents, env)
 
     def match_position(self, document: Document, env: Env) -> str | None:
-        """Return the array index that the `$` of an update or a projection stands for.
+        """Return the array index for the positional operator `$` of an update or projection.
 
-        None when the document does not match or the match searched no array.
+        The result is None if the document does not match or the match involved no array.
         """
         if self._position is None:
             self._position = compile_position(in_normal_order(self.tree), self._ctx)
@@ -109,7 +108,7 @@ class Filter:
         return None if found is False or found == NO_INDEX else str(int(found))
 
     def with_text(self, test: Callable[[Document], bool]) -> Filter:
-        """Return the filter with a test of documents for its `$text`."""
+        """Return a copy that evaluates its `$text` condition with `test`."""
 
         def tested(node: tree.Text) -> tree.Node:
             return replace(node, test=test)
@@ -117,22 +116,22 @@ class Filter:
         return Filter(self.spec, _replaced(self.tree, tree.Text, tested), self._ctx)
 
     def answered_by_index(self) -> Filter:
-        """Return the filter for documents that an index gave: their `$text` or `$near` holds."""
+        """Return a copy without the `$text` or `$near` condition, which an index has satisfied."""
         return Filter(self.spec, _replaced(self.tree, _ANSWERED, _always), self._ctx)
 
     @property
     def scripts(self) -> Any:
-        """The script engine it was compiled with."""
+        """The script engine with which it was compiled."""
         return self._ctx.javascript
 
     def without_scripts(self) -> Filter:
-        """Return a filter that calls no script and matches whatever this one matches."""
+        """Return a filter without scripts that matches a superset of this filter's documents."""
         parts = self.tree.children if isinstance(self.tree, tree.And) else (self.tree,)
         plain = tuple(part for part in parts if not any(map(_is_scripted, walk(part))))
         return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
 
     def guarded(self, rule: tree.GuardRule) -> Filter:
-        """Return the filter with a condition of the server's own beside it."""
+        """Return the conjunction of this filter and a server-imposed condition."""
         node = self.tree
         parts = node.children if isinstance(node, tree.And) and node.all_of is None else (node,)
         return Filter(self.spec, tree.And((*parts, tree.Guard(rule))), self._ctx)
@@ -146,7 +145,7 @@ class Filter:
 
 
 class Near:
-    """What the executor needs of a `$near`: a distance by which to sort, limits included."""
+    """A compiled `$near` condition: the distance function and its limits."""
 
     __slots__ = ("condition", "max_distance", "min_distance", "nearest", "path", "spherical")
 
@@ -161,17 +160,19 @@ class Near:
         self.nearest: Callable[[Document], tuple[float, Any] | None] = nearest_in_document(
             node.path, node.near
         )
-        """Distance of the nearest geometry at the path, and the geometry; None outside the
-        limits. In metres for a GeoJSON point, in radians for `$nearSphere` with a legacy one,
-        else in the plane."""
+        """Returns the distance and the nearest geometry, or None if it is outside the limits.
+
+        The distance is in meters for a GeoJSON point, in radians for `$nearSphere` with a legacy
+        coordinate pair, and in coordinate units otherwise.
+        """
 
     def distance(self, document: Document) -> float | None:
-        """Return the distance of the nearest geometry, None outside the limits."""
+        """Return the distance to the nearest geometry, or None if it is outside the limits."""
         found = self.nearest(document)
         return None if found is None else found[0]
 
     def meta(self, document: Document) -> dict[str, Any]:
-        """Return what `$meta` tells of a document's nearest geometry."""
+        """Return the `$meta` values for the document's nearest geometry."""
         found = self.nearest(document)
         return {} if found is None else {"geoNearDistance": found[0], "geoNearPoint": found[1]}
 
@@ -179,7 +180,7 @@ class Near:
 def compile_filter(spec: Document, ctx: CompileContext) -> Filter:
     """Compile a filter document.
 
-    Raises MongoError as MongoDB does: mostly 2 BadValue, with its message.
+    Raises MongoDB's error, usually BadValue (2), if the filter is invalid.
     """
     if spec.__class__ is not dict:
         raise MongoError(14, "the filter must be an object")
@@ -187,7 +188,7 @@ def compile_filter(spec: Document, ctx: CompileContext) -> Filter:
 
 
 def walk(node: tree.Node) -> Iterator[tree.Node]:
-    """Yield a node and all nodes beneath it, parents first."""
+    """Yield a node and its descendants in preorder."""
     yield node
     children: tuple[Any, ...]
     if isinstance(node, (tree.And, tree.Or, tree.Nor, tree.ElemMatchValue)):
@@ -224,7 +225,7 @@ def _always(_node: tree.Node) -> tree.Node:
 
 
 def _replaced(node: tree.Node, kinds: Any, make: Callable[[Any], tree.Node]) -> tree.Node:
-    """Return a tree with others in place of the nodes of some kinds."""
+    """Return a tree in which `make` has replaced the nodes of the given classes."""
     if isinstance(node, kinds):
         return make(node)
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):

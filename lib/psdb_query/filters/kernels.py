@@ -1,8 +1,8 @@
-"""Tests of whole columns, for the conditions and types that C can judge by itself.
+"""Vectorized predicates that test a whole column with built-in functions implemented in C.
 
-A kernel gives what the condition's test (`predicates`) would give for each value, as far as any
-passes, or None for a column with types that it does not know. No condition that has a kernel holds
-of an array as a whole, but `$exists`.
+A kernel returns the results that the scalar predicate in `predicates` would return for each value,
+or an empty iterable if none matches. It returns None if the column contains types that it does not
+support. Except for `$exists`, no condition with a kernel can match an array as a whole.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Kernel: TypeAlias = Callable[[Column], Iterable[Any] | None]
 _NOTHING: Final[frozenset[type]] = frozenset({Missing, NoneType})
 _STRINGS: Final = frozenset({str})
 _COMPARABLE: Final = PLAIN_NUMBERS | _STRINGS | _NOTHING
-"""Among these Python's equality and hashes are BSON's, NaN aside."""
+"""For these types, Python's equality and hashing agree with BSON's, except for NaN."""
 _KEYS: Final[dict[type, Callable[[Any], Any]]] = {
     DatetimeMS: milliseconds,
     ObjectId: attrgetter("binary"),
@@ -60,7 +60,7 @@ def _compare(node: tree.Compare, ctx: CompileContext) -> Kernel | None:
 def _equal(operand: Any, column: Column) -> Iterable[bool] | None:
     if not column.kinds <= _COMPARABLE:
         return None
-    # Most columns do not have it, which `in` finds out in a third of the time.
+    # Most columns do not contain the operand, which `in` detects in a third of the time.
     return map(eq, column.values, repeat(operand)) if operand in column.values else ()
 
 

@@ -1,9 +1,9 @@
-"""The form in which MongoDB runs a filter: conditions by kind, then by path, and fewer `$or`s.
+"""Filter normalization: the canonical form in which MongoDB evaluates a filter.
 
-An `$or` of equalities on one path is an `$in`; what joins a single condition is that condition.
-Nothing that matches depends on it but the positional `$`, which stands for the array index of
-the last condition and never for one within an `$or`, and the form in which `explain` shows a
-filter.
+Conditions are sorted by operator and then by path, an `$or` of equalities on one path becomes an
+`$in`, and an `$and` or `$or` with one child is replaced by that child. This does not change which
+documents match. It matters for the output of `explain` and for the positional operator `$`, which
+uses the array index of the last condition and ignores conditions inside an `$or`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _RANKS: Final = {kind: rank for rank, kind in enumerate(_KINDS)}
 
 
 def in_normal_order(node: tree.Node) -> tree.Node:
-    """Return the filter in MongoDB's form, the conditions of its conjunctions in order."""
+    """Return the normalized form of a filter."""
     if isinstance(node, (tree.And, tree.Or)):
         children = sorted(_joined(node), key=_rank)
         if len(children) == 1:
@@ -64,7 +64,7 @@ def in_normal_order(node: tree.Node) -> tree.Node:
 
 
 def _joined(node: tree.And | tree.Or) -> list[tree.Node]:
-    """Return what a node joins: of nodes of its own kind within it their children, at the end."""
+    """Return the normalized children, followed by those of nested nodes of the same class."""
     own: list[tree.Node] = []
     inner: list[tree.Node] = []
     for child in map(in_normal_order, node.children):
@@ -76,7 +76,7 @@ def _joined(node: tree.And | tree.Or) -> list[tree.Node]:
 
 
 def _as_in(children: list[tree.Node]) -> tree.In | None:
-    """Return the `$in` that alternatives are, if all are equalities or patterns of one path."""
+    """Convert alternatives to an `$in` if all are equalities or patterns on one path."""
     values: list[Any] = []
     regexes: list[tree.Regex] = []
     paths: list[str] = []

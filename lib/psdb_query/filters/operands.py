@@ -1,4 +1,4 @@
-"""Operands of the leaf operators, read and checked with MongoDB's errors."""
+"""Parsing and validation of the operands of query operators, with MongoDB's errors."""
 
 from __future__ import annotations
 
@@ -20,24 +20,23 @@ _INT32_MAX: Final = 2**31 - 1
 
 
 def bad_value(message: str) -> MongoError:
-    """Make MongoDB's usual parse error (2)."""
+    """Return a BadValue (2) error, which MongoDB uses for most invalid filters."""
     return MongoError(Code.BAD_VALUE, message)
 
 
 def element_text(name: str, value: Any) -> str:
-    """Render a field as error messages show it: `$size: 1.5`, `a: "x"`."""
+    """Format a field for an error message, such as `$size: 1.5` or `a: "x"`."""
     return f"{name}: {text_of(value)}"
 
 
 def is_regex(value: Any) -> bool:
-    """Tell whether a value is a BSON regular expression."""
     return value.__class__ is BsonRegex or value.__class__ is RawRegex
 
 
 def parse_comparison(
     path: str, op: tree.CompareOp, value: Any, *, implicit: bool = False
 ) -> tree.Compare:
-    """Read `$eq`, `$gt`, `$gte`, `$lt`, `$lte`."""
+    """Parse `$eq`, `$gt`, `$gte`, `$lt` or `$lte`."""
     if op != "$eq" and is_regex(value):
         raise bad_value(f"Can't have RegEx as arg to predicate over field '{path}'.")
     if value is UNDEFINED:
@@ -46,12 +45,12 @@ def parse_comparison(
 
 
 def parse_regex_value(path: str, value: Any) -> tree.Regex:
-    """Read a regular expression that stands where a value may."""
+    """Parse a regular expression that is given as a value, without `$regex`."""
     return make_regex(path, *regex_options(value), implicit=True)
 
 
 def make_regex(path: str, pattern: str, options: str, *, implicit: bool = False) -> tree.Regex:
-    """Build the node; an invalid pattern or option is an error now, not at the first match."""
+    """Build a regex node, rejecting an invalid pattern or option at parse time."""
     from psdb_query.regex.engine import compile_regex
 
     if "\0" in pattern:
@@ -61,7 +60,7 @@ def make_regex(path: str, pattern: str, options: str, *, implicit: bool = False)
 
 
 def parse_regex_document(path: str, spec: dict[str, Any]) -> tree.Regex:
-    """Read `$regex` with its `$options` (in either order)."""
+    """Parse `$regex` and `$options`, which may come in either order."""
     pattern = ""
     options = ""
     for name, value in spec.items():
@@ -86,7 +85,7 @@ def parse_regex_document(path: str, spec: dict[str, Any]) -> tree.Regex:
 
 
 def parse_long(name: str, value: Any) -> int:
-    """Read an operand that must be a whole number of 64 bits; FailedToParse (9) otherwise."""
+    """Parse an operand that must be a 64-bit integer. Raises FailedToParse (9) otherwise."""
     shown = element_text(name, value)
     kind = value.__class__
     if kind not in NUMBERS:
@@ -108,7 +107,6 @@ def parse_long(name: str, value: Any) -> int:
 
 
 def parse_non_negative_long(name: str, value: Any) -> int:
-    """Read a whole number that is not negative."""
     whole = parse_long(name, value)
     if whole < 0:
         message = f"Expected a non-negative number in: {element_text(name, value)}"
@@ -117,7 +115,6 @@ def parse_non_negative_long(name: str, value: Any) -> int:
 
 
 def parse_size(path: str, value: Any) -> tree.Size:
-    """Read `$size`."""
     try:
         count = parse_non_negative_long("$size", value)
     except MongoError as error:
@@ -130,7 +127,7 @@ def parse_size(path: str, value: Any) -> tree.Size:
 
 
 def parse_mod(path: str, value: Any) -> tree.Mod:
-    """Read `$mod: [divisor, remainder]`; fractions are cut off."""
+    """Parse `$mod: [divisor, remainder]`, truncating fractions."""
     if value.__class__ is not list:
         raise bad_value("malformed mod, needs to be an array")
     if len(value) < 2:
@@ -159,7 +156,7 @@ def _mod_number(value: Any, role: str) -> int:
 
 
 def parse_bits(path: str, op: tree.BitsOp, value: Any) -> tree.Bits:
-    """Read a bit mask: a number, binary data, or an array of bit positions."""
+    """Parse a bit mask, given as a number, binary data or an array of bit positions."""
     kind = value.__class__
     if kind is list:
         mask = 0
@@ -180,7 +177,7 @@ def parse_bits(path: str, op: tree.BitsOp, value: Any) -> tree.Bits:
 
 
 _MASK_BITS: Final = 1024
-"""Positions of a list that go into the mask; those behind are kept one by one."""
+"""Bit positions below this go into the mask; higher ones are stored individually."""
 
 
 def _bit_position(index: int, item: Any) -> int:
@@ -196,7 +193,7 @@ def _bit_position(index: int, item: Any) -> int:
 
 
 def is_true(value: Any) -> bool:
-    """Tell MongoDB's truth of an operand: not false, null, undefined or a zero."""
+    """Return an operand's truth value: false only for false, null, undefined and zero."""
     kind = value.__class__
     if kind is Decimal128:
         return not value.to_decimal().is_zero()
@@ -212,7 +209,7 @@ def parse_one(name: str, value: Any) -> None:
 
 
 def parse_rate(value: Any) -> float:
-    """Read `$sampleRate`."""
+    """Parse the operand of `$sampleRate`."""
     if value.__class__ not in NUMBERS:
         raise bad_value("argument to $sampleRate must be a numeric type")
     number: Any = value.to_decimal() if value.__class__ is Decimal128 else value
@@ -222,7 +219,6 @@ def parse_rate(value: Any) -> float:
 
 
 def parse_text(value: Any) -> tree.Text:
-    """Read `$text`."""
     if value.__class__ is not dict:
         raise MongoError(Code.TYPE_MISMATCH, "$text expects an object")
     known = {"$caseSensitive": bool, "$diacriticSensitive": bool, "$language": str, "$search": str}
@@ -245,5 +241,5 @@ def parse_text(value: Any) -> tree.Text:
 
 
 def near_first(context: dict[str, Any]) -> MongoError:
-    """Make the error for a `$near` that is not its field's first operator."""
+    """Return the error for a `$near` that is not the first operator of its field."""
     return bad_value(f"near must be first in: {text_of(context)}")

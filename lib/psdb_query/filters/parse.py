@@ -1,7 +1,8 @@
-"""A filter document parsed into the tree of `psdb_query.filters.tree`.
+"""The filter parser, which builds the syntax tree of `psdb_query.filters.tree`.
 
-Two tables hold the language: operators that stand where a field name may (`PATHLESS`) and
-operators under a field (`FIELD`). Errors are MongoDB's, raised here and never while matching.
+Two tables define the language: `PATHLESS` for operators that take the place of a field name, and
+`FIELD` for operators applied to a field. Syntax errors are MongoDB's and are raised here, never
+during matching.
 """
 
 from __future__ import annotations
@@ -21,20 +22,17 @@ from psdb_query.filters.types import parse_types
 
 DEPTH_MAX: Final = 100
 PATH_PARTS_MAX: Final = 180
-"""A filter's paths may not lead deeper than documents that can be stored."""
-"""Deepest nesting of a filter's operators."""
+"""The maximum number of path components, which equals the nesting limit of stored documents."""
 
 
 class Scope(Struct, frozen=True):
-    """Where the parser is.
+    """The parser's position in the filter, which determines the allowed operators.
 
-    Args:
-        ctx: The compile context.
-        depth: How many operators enclose this place.
-        whole: What matches here is the user's whole document, not one within an array.
-        near: `$near` may stand here (not under `$or`, `$nor`, `$not`, `$elemMatch`).
-        literal: Keep the tree as it was written, for telling why a document fails it.
-
+    Attributes:
+        depth: The number of enclosing operators.
+        whole: Whether conditions apply to the top-level document rather than an array element.
+        near: Whether `$near` is allowed. It is not under `$or`, `$nor`, `$not` or `$elemMatch`.
+        literal: Whether to preserve the written structure, for explaining validation failures.
     """
 
     ctx: CompileContext
@@ -44,7 +42,7 @@ class Scope(Struct, frozen=True):
     literal: bool = False
 
     def deeper(self, *, whole: bool | None = None, near: bool | None = None) -> Scope:
-        """Return the scope one operator further in; error 2 beyond the limit."""
+        """Return the scope inside one more operator. Raises BadValue (2) beyond `DEPTH_MAX`."""
         if self.depth >= DEPTH_MAX:
             raise bad_value(f"exceeded maximum query tree depth: {DEPTH_MAX}")
         return replace(
@@ -56,15 +54,15 @@ class Scope(Struct, frozen=True):
 
 
 PathlessParser: TypeAlias = Callable[[str, Any, Scope], "tree.Node | None"]
-"""`(name, operand, scope) -> node`; None for what takes no part in matching."""
+"""`(name, operand, scope) -> node`, or None for an operator that does not affect matching."""
 FieldParser: TypeAlias = Callable[[str, Document, Any, Scope], "tree.Node | None"]
-"""`(path, the whole operator document, operand, scope) -> node`."""
+"""`(path, enclosing operator document, operand, scope) -> node`."""
 
 
 def parse_filter(spec: Any, ctx: CompileContext, *, literal: bool = False) -> tree.Node:
-    """Parse a filter; MongoError (mostly 2 BadValue) when it is not a valid one.
+    """Parse a filter. Raises MongoError, usually BadValue (2), if it is invalid.
 
-    A `literal` tree keeps nested conjunctions and single alternatives as they were written.
+    With `literal`, nested `$and`s and an `$or` with one child are not simplified.
     """
     return parse_document(spec, Scope(ctx, literal=literal))
 
@@ -96,14 +94,14 @@ def parse_document(spec: Document, scope: Scope) -> tree.Node:
 
 
 def all_of(nodes: list[tree.Node]) -> tree.Node:
-    """Return the conjunction of nodes, which is the node itself if there is but one."""
+    """Return the conjunction of the nodes, or the node itself if there is only one."""
     return nodes[0] if len(nodes) == 1 else tree.And(tuple(nodes))
 
 
 def is_operators(value: Any, *, partial_dbref: bool = False) -> bool:
-    """Tell whether a value is a document of operators and not a value to be equal to.
+    """Return whether a value is a document of operators rather than an equality operand.
 
-    A DBRef (`$ref` and `$id`; any of its fields if `partial_dbref`) is a value.
+    A DBRef is an operand. It must have `$ref` and `$id` or, with `partial_dbref`, any DBRef field.
     """
     if value.__class__ is not dict:
         return False
@@ -136,7 +134,7 @@ def parse_operators(path: str, spec: Document, scope: Scope) -> list[tree.Node]:
     return nodes
 
 
-# Operators where a field name may stand.
+# Pathless operators
 
 
 def _parse_list(name: str, value: Any, scope: Scope) -> tuple[tree.Node, ...]:
@@ -160,7 +158,7 @@ def _parse_and(name: str, value: Any, scope: Scope) -> tree.Node:
         return tree.And(parsed)
     nodes: list[tree.Node] = []
     for node in parsed:
-        # Flat conjunctions are what the planner and the specialised scans look at.
+        # The planner and the batch evaluator expect flat conjunctions.
         nodes.extend(node.children if isinstance(node, tree.And) else (node,))
     return all_of(nodes)
 
@@ -255,7 +253,7 @@ PATHLESS: Final[dict[str, PathlessParser]] = {
 }
 
 
-# Operators under a field.
+# Operators on a field
 
 
 def _field_compare(op: tree.CompareOp) -> FieldParser:
@@ -345,7 +343,7 @@ def _field_elem_match(path: str, _spec: Document, value: Any, scope: Scope) -> t
 
 
 def parse_elem_match(path: str, value: Any, scope: Scope) -> tree.Node:
-    """Parse `$elemMatch`: operators look at each element, conditions into each object."""
+    """Parse `$elemMatch`, whose operand is operators on each element or a filter on objects."""
     if value.__class__ is not dict:
         raise bad_value("$elemMatch needs an Object")
     inner = scope.deeper(whole=False, near=False)
@@ -383,7 +381,7 @@ def _first_name(value: Any) -> str | None:
     return next(iter(value), None) if value.__class__ is dict else None
 
 
-# Geometry.
+# Geospatial operators
 
 _NEAR_NAMES: Final = frozenset({"$geoNear", "$near", "$nearSphere"})
 

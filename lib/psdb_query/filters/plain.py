@@ -1,4 +1,4 @@
-"""Filters that only test documents: validators, array filters, filters of listings."""
+"""Restricted filters for contexts without a query plan: validators, array filters, listings."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _NEAR: Final = ("$geoNear", "$near", "$nearSphere")
 
 
 def has_operator(spec: Any, *names: str) -> bool:
-    """Tell whether a filter has one of some operators, at any depth."""
+    """Return whether a filter contains any of the named operators at any depth."""
     if type(spec) is list:
         return any(has_operator(item, *names) for item in spec)
     return type(spec) is dict and any(
@@ -23,7 +23,7 @@ def has_operator(spec: Any, *names: str) -> bool:
 
 
 def refuse_near(spec: Any) -> None:
-    """Raise 5626500 for a filter with `$near` or its like, whatever else is wrong with them."""
+    """Raise error 5626500 if a filter contains a `$near` variant, even a malformed one."""
     if has_operator(spec, *_NEAR):
         raise MongoError(
             5626500,
@@ -39,9 +39,9 @@ _OTHER_VALUES: Final = ("$eq", "$expr", "$gt", "$gte", "$in", "$lt", "$lte", "$n
 
 
 def compile_plain(spec: Any, ctx: CompileContext) -> Filter:
-    """Compile a filter that only tests documents.
+    """Compile a filter that must be usable as a plain predicate.
 
-    Raises MongoError 5626500 for `$near` and its like, 2 for `$text` and `$where`.
+    Raises error 5626500 for `$near` and its variants, and BadValue (2) for `$text` and `$where`.
     """
     refuse_near(spec)
     chosen = compile_filter(spec, ctx)

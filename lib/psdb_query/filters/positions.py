@@ -1,8 +1,8 @@
-"""The array index that a filter matched through: what the positional `$` stands for.
+"""Resolution of the positional operator `$`: the array index at which a filter matched.
 
-MongoDB takes the index from the last condition of a conjunction that searched an array, in the
-order of `normal_order`; negations and alternatives give none. Within one condition it is the
-outermost array that was searched: a position in the path names an element, which is no search.
+MongoDB uses the last condition of a conjunction that searched an array, in normalized order.
+Negations and disjunctions provide no index. Within one condition, the outermost searched array
+counts; selecting an element by an explicit index in the path is not a search.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from psdb_query.filters.build import (
 from psdb_query.filters.traverse import Test
 
 Position: TypeAlias = Callable[[Any, Env], "int | bool"]
-"""Index of the element that matched (`-1` if the match went through no array), or False."""
+"""Returns the matching element's index, `NO_INDEX` for a match without one, or False."""
 
 NO_INDEX: Final = -1
 
 
 def compile_position(node: tree.Node, ctx: CompileContext) -> Position:
-    """Compile a node to a function that matches and tells the index."""
+    """Compile a node to a predicate that also reports the array index of the match."""
     if isinstance(node, tree.And):
         return _and_position(node, ctx)
     if isinstance(node, (tree.ElemMatchObject, tree.ElemMatchValue)):
@@ -84,7 +84,7 @@ def _elem_match_position(
 
 
 def _walk(document: Any, parts: tuple[str, ...], at: int, test: Test, *, elements: bool) -> Any:
-    """Walk a document from `parts[at]` on; see `traverse` for the rules."""
+    """Traverse a document from `parts[at]` by the rules of `traverse`."""
     value = document.get(parts[at], MISSING)
     if at + 1 == len(parts):
         if elements and value.__class__ is list:

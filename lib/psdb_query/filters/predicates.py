@@ -1,7 +1,7 @@
-"""Tests of a single value: what the leaf operators compile to.
+"""Predicates on single values, to which the leaf operators of a filter compile.
 
-A test takes a value or `MISSING` and knows nothing of paths. Comparisons hold within a type
-bracket only: numbers of the four kinds with each other, strings with symbols, and so on.
+A predicate receives a value or `MISSING` and does not traverse paths. Comparisons use type
+bracketing: numbers compare only with numbers, strings only with strings and symbols, and so on.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from psdb_query.filters.tree import BitsOp, CompareOp
 
 NUMBERS: Final = frozenset({Decimal128, Int64, float, int})
 PLAIN_NUMBERS: Final = frozenset({Int64, float, int})
-"""Numbers that Python compares exactly by itself."""
+"""The numeric types that Python compares exactly."""
 
 _Relation: TypeAlias = Callable[[Any, Any], bool]
 RELATIONS: Final[dict[CompareOp, _Relation]] = {
@@ -42,7 +42,7 @@ _OR_EQUAL: Final = frozenset({"$eq", "$gte", "$lte"})
 
 
 def is_nan(value: Any) -> bool:
-    """Tell whether a BSON value is NaN, double or decimal."""
+    """Return whether a BSON value is a double or decimal NaN."""
     kind = value.__class__
     if kind is float:
         return math.isnan(value)
@@ -70,7 +70,7 @@ def comparison(op: CompareOp, operand: Any, collation: Any = None) -> Test:
 
 
 _SELF_EQUAL: Final = frozenset({ObjectId, bool})
-"""Types whose Python equality, after a check of the type, is BSON's."""
+"""Types for which Python's equality, after a type check, agrees with BSON's."""
 
 
 def _plain_number(op: CompareOp, operand: float) -> Test:
@@ -88,7 +88,7 @@ def _plain_number(op: CompareOp, operand: float) -> Test:
 
 
 def _decimal(op: CompareOp, operand: Any) -> Test:
-    """Compare a decimal value; NaN is equal to NaN and stands in no other relation."""
+    """Compare numbers in BSON order. `operand` is not NaN, so a NaN value never matches."""
     relation = RELATIONS[op]
 
     def test(value: Any) -> bool:
@@ -98,7 +98,7 @@ def _decimal(op: CompareOp, operand: Any) -> Test:
 
 
 def _number(op: CompareOp, operand: Any) -> Test:
-    """Compare with a decimal or with NaN."""
+    """Compile a comparison whose operand is a decimal or NaN. NaN equals only NaN."""
     if is_nan(operand):
         if op in _OR_EQUAL:
             return lambda value: value.__class__ in NUMBERS and is_nan(value)
@@ -121,7 +121,7 @@ def _string(op: CompareOp, operand: str) -> Test:
 
 def _null(op: CompareOp) -> Test:
     if op == "$eq":
-        # Since MongoDB 8.0 equality to null leaves undefined out.
+        # Since MongoDB 8.0, equality with null does not match undefined.
         return lambda value: value is None or value is MISSING
     if op in _OR_EQUAL:
         return lambda value: value is None or value is MISSING or value is UNDEFINED
@@ -129,7 +129,7 @@ def _null(op: CompareOp) -> Test:
 
 
 def _extreme(op: CompareOp, operand: Any) -> Test:
-    """MinKey and MaxKey compare with every type, missing fields included."""
+    """Compile a comparison with MinKey or MaxKey, which applies to all types and to missing."""
     kind = operand.__class__
     others = op in ({"$gt", "$gte"} if kind is MinKey else {"$lt", "$lte"})
     itself = op in _OR_EQUAL
@@ -146,7 +146,7 @@ def _date(op: CompareOp, operand_ms: int) -> Test:
     return lambda value: value.__class__ is DatetimeMS and relation(milliseconds(value), operand_ms)
 
 
-# `int(value)` would call a method written in Python for each document.
+# `int(value)` would call a Python method for each document.
 milliseconds: Final = operator.attrgetter("_value")
 
 
@@ -166,12 +166,11 @@ def _generic(op: CompareOp, operand: Any, collation: Any) -> Test:
 
 
 def never(_value: Any) -> bool:
-    """Reject every value."""
     return False
 
 
 def membership(values: tuple[Any, ...], collation: Any = None) -> Test:
-    """Compile equality with one of `values` as a set look-up."""
+    """Compile equality with any of `values` as a set lookup."""
     kinds = {value.__class__ for value in values}
     null = None.__class__ in kinds
     present = [value for value in values if value is not None]
@@ -229,17 +228,14 @@ def _among_ids(ids: frozenset[ObjectId], *, null: bool) -> Test:
 
 
 def exists(value: Any) -> bool:
-    """Tell whether there is a value."""
     return value is not MISSING
 
 
 def has_size(count: int) -> Test:
-    """Compile the test for an array of `count` elements."""
     return lambda value: value.__class__ is list and len(value) == count
 
 
 def has_type(codes: tuple[int, ...], *, number: bool) -> Test:
-    """Compile the test for one of the BSON type codes."""
     wanted = frozenset(codes) | (frozenset({1, 16, 18, 19}) if number else frozenset())
     from psdb_query.filters.types import type_code
 
@@ -251,7 +247,7 @@ _INT64_MAX: Final = 2**63 - 1
 
 
 def to_int64(value: Any) -> int | None:
-    """Truncate a number towards zero into 64 bits; None for NaN, infinity and what is beyond."""
+    """Truncate a number toward zero. Return None unless the result fits in 64 bits."""
     kind = value.__class__
     if kind is int or kind is Int64:
         return int(value)
@@ -261,7 +257,7 @@ def to_int64(value: Any) -> int | None:
         whole = int(value)
     elif kind is Decimal128:
         decimal: Decimal = value.to_decimal()
-        # A huge exponent would make an integer of thousands of digits for nothing.
+        # A huge exponent would needlessly create an integer with thousands of digits.
         if not decimal.is_finite() or decimal.adjusted() > 20:
             return None
         whole = int(decimal)
@@ -271,7 +267,7 @@ def to_int64(value: Any) -> int | None:
 
 
 def modulo(divisor: int, remainder: int) -> Test:
-    """Compile `$mod`, with the remainder's sign that of the value as in C."""
+    """Compile `$mod`. As in C, the remainder has the sign of the dividend."""
 
     def test(value: Any) -> bool:
         if value.__class__ not in NUMBERS:
@@ -286,9 +282,9 @@ def modulo(divisor: int, remainder: int) -> Test:
 
 
 def bits(op: BitsOp, mask: int, far: tuple[int, ...] = ()) -> Test:
-    """Compile a test of the bits of a mask and of the positions behind it, which ascend.
+    """Compile a bitwise test of `mask` and the ascending high bit positions in `far`.
 
-    Numbers are two's complement of 64 bits, extended without end; binary data ends in zeros.
+    Numbers are sign-extended 64-bit two's complement. Binary data is extended with zeros.
     """
     asks_for_all = op in ("$bitsAllSet", "$bitsAnyClear")
     wanted = op in ("$bitsAllSet", "$bitsAnySet")
@@ -319,7 +315,7 @@ def _count_set(data: bytes, positions: tuple[int, ...]) -> int:
 
 
 def _as_long(value: Any) -> int | None:
-    """Return an integral number within 64 bits, None for all else."""
+    """Return the value as an int if it is integral and fits in 64 bits, otherwise None."""
     kind = value.__class__
     if kind is int or kind is Int64:
         return int(value)

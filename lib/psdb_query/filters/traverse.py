@@ -1,13 +1,13 @@
-"""Closures that walk a dotted path as a filter does, arrays and array positions included.
+"""Path traversal for filters, including implicit array traversal and array indexes.
 
-MongoDB's rules, which `match_path` compiles for one path and one test of a value:
+`match_path` compiles MongoDB's rules for one path and one value predicate:
 
-- a field that is not there, or a scalar where an object is needed, gives `MISSING`;
-- an array in the middle is entered: each *object* element is walked with the rest of the path
-  (arrays within arrays are not), and where the next part is a position the element there is
-  walked with the rest behind it; other elements give nothing, not even `MISSING`;
-- an array at the end gives each element and then the array itself, unless the operator looks
-  at the array only (`$size`, `$elemMatch`); reached through a position it gives itself alone.
+- A missing field, or a scalar where an object is needed, yields `MISSING`.
+- For an array in the middle of the path, the rest of the path is followed in each element that is
+  an object, but not in nested arrays. If the next component is an array index, the components after
+  it are also followed in that element. Other elements yield nothing, not even `MISSING`.
+- An array at the end of the path yields each element and then the array itself. It yields only
+  itself for `$size` and `$elemMatch`, or if it was reached through an array index.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from psdb_base.paths import array_index
 from psdb_base.values import MISSING
 
 Test: TypeAlias = Callable[[Any], bool]
-"""A test of one value, `MISSING` included."""
+"""A predicate on one value, which may be `MISSING`."""
 Walk: TypeAlias = Callable[[Any], bool]
-"""A test of one document (or of one array) along a path."""
+"""A predicate that follows a path from a document or an array."""
 
 
 def match_path(parts: tuple[str, ...], test: Test, *, elements: bool = True) -> Walk:
-    """Compile the walk of a document along `parts` that is true when `test` holds somewhere.
+    """Compile a predicate that is true if `test` holds for any value that the path yields.
 
-    `elements` tells whether an array at the end gives its elements (and itself) or itself only.
+    `elements` selects whether an array at the end yields its elements in addition to itself.
     """
     walk = _last_field(parts[-1], test, elements=elements)
-    # What follows a position: the element itself at the end of the path, else a walk from it.
+    # Applied after an array index: the test at the end of the path, otherwise further traversal.
     after: Walk = test
     otherwise = test(MISSING)
     for part, previous in zip(reversed(parts), reversed(parts[:-1]), strict=False):
@@ -69,7 +69,7 @@ def _field_walk(name: str, inner: Walk, in_array: Walk, *, otherwise: bool) -> W
 
 
 def _array_walk(part: str, inner: Walk, after: Walk) -> Walk:
-    """Walk an array met with `part` ahead: `inner` for objects, `after` behind a position."""
+    """Apply `inner` to the objects in an array and `after` to the element at index `part`."""
     position = array_index(part)
     if position is None:
 
@@ -91,7 +91,7 @@ def _array_walk(part: str, inner: Walk, after: Walk) -> Walk:
 
 
 def _element_walk(inner: Walk, in_array: Walk) -> Walk:
-    """Walk the element that a position named; a scalar with parts still ahead gives nothing."""
+    """Traverse the element that an index selected. A scalar yields nothing."""
 
     def match_element(element: Any) -> bool:
         kind = element.__class__

@@ -1,7 +1,8 @@
-"""The parsed form of a filter: small frozen nodes that planner, router and compiler read.
+"""Syntax tree of a filter: immutable nodes that the planner, router and compiler analyze.
 
-`$ne`, `$nin` and `$exists: false` are `Not` around their positive forms; `$all` is an `And`.
-A `path` is the dotted path as written. Nodes hold BSON values: never compare nodes with `==`.
+`$ne`, `$nin` and `$exists: false` are a `Not` around the positive form, and `$all` is an `And`. A
+`path` is the dotted path as written. Never compare nodes with `==`: they contain BSON values, whose
+equality differs from Python's.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ BitsOp: TypeAlias = Literal["$bitsAllClear", "$bitsAllSet", "$bitsAnyClear", "$b
 
 
 class And(Struct, frozen=True):
-    """All children match; no children: everything matches.
+    """All children match. Without children, every document matches.
 
-    `all_of` holds path and values of the `$all` that it stands for, in a literal tree.
+    In a tree parsed with `literal=True`, `all_of` holds the path and values of the original `$all`.
     """
 
     children: tuple[Node, ...]
@@ -44,36 +45,36 @@ class Nor(Struct, frozen=True):
 
 
 class Not(Struct, frozen=True):
-    """The child does not match; `written` is the operator that says so."""
+    """The child does not match. `written` is the original operator, such as `$ne`."""
 
     child: Node
     written: str = "$not"
 
 
 class Always(Struct, frozen=True):
-    """`$alwaysTrue`, `$alwaysFalse`, and what parsing found to be constant."""
+    """`$alwaysTrue`, `$alwaysFalse`, or a condition that the parser folded to a constant."""
 
     value: bool
 
 
 class Compare(Struct, frozen=True):
-    """`path op value` within the value's type bracket; `$eq` is implicit equality as well."""
+    """`path op value`, restricted to the value's type bracket. Implicit equality is `$eq`."""
 
     path: str
     op: CompareOp
     value: Any
     implicit: bool = False
-    """Written as `path: value`, without an operator."""
+    """Whether it was written as `path: value`, without an operator."""
 
 
 class Regex(Struct, frozen=True):
-    """A regular expression over strings; a stored regex that is the same matches as well."""
+    """A string matches the regular expression, or a stored regular expression is identical."""
 
     path: str
     pattern: str
     options: str
     implicit: bool = False
-    """Written as a value, without `$regex`."""
+    """Whether it was written as a value, without `$regex`."""
 
 
 class In(Struct, frozen=True):
@@ -85,13 +86,13 @@ class In(Struct, frozen=True):
 
 
 class Exists(Struct, frozen=True):
-    """The field is there, null included."""
+    """The field exists, even if it is null."""
 
     path: str
 
 
 class Type(Struct, frozen=True):
-    """The value has one of the BSON type codes; `number` stands for the four numeric ones."""
+    """The value has one of the BSON type codes, or any numeric type if `number` is set."""
 
     path: str
     codes: tuple[int, ...]
@@ -114,10 +115,10 @@ class Size(Struct, frozen=True):
 
 
 class Bits(Struct, frozen=True):
-    """A test of the bits of a number or of binary data; `mask` is never negative.
+    """A bitwise test of a number or binary data. `mask` is never negative.
 
-    Positions behind its first few words stand in `far`, so that a node is as large as what was
-    written and not as the highest position.
+    High bit positions are listed in `far` instead of `mask`, so that the node's size depends on the
+    length of the query and not on the highest position.
     """
 
     path: str
@@ -165,14 +166,14 @@ class Where(Struct, frozen=True):
 
 
 class Text(Struct, frozen=True):
-    """`$text`: answered by a text index, never by a scan."""
+    """`$text`: requires a text index."""
 
     search: str
     language: str | None = None
     case_sensitive: bool = False
     diacritic_sensitive: bool = False
     test: Callable[[Document], bool] | None = None
-    """Tests a document, once an index has been found that tells what its texts are."""
+    """The predicate for documents, set once a text index has determined the fields to search."""
 
 
 class SampleRate(Struct, frozen=True):
@@ -198,7 +199,7 @@ class GeoIntersects(Struct, frozen=True):
 
 
 class Near(Struct, frozen=True):
-    """`$near`, `$nearSphere`: matches what has a distance within the limits; the executor sorts."""
+    """`$near` or `$nearSphere`: the distance is within the limits. The executor does the sort."""
 
     path: str
     near: NearPoint
@@ -206,25 +207,25 @@ class Near(Struct, frozen=True):
 
 
 class GuardRule(Protocol):
-    """What a server demands of every document beside the filter."""
+    """A condition that the server imposes on every document, in addition to the filter."""
 
     paths: frozenset[str]
 
     def matches(self, document: Any) -> bool:
-        """Tell whether a document may be seen."""
+        """Return whether a document is visible."""
         ...
 
     def select(self, documents: list[Any]) -> list[Any]:
-        """Return those that may be seen, in order."""
+        """Return the visible documents, in order."""
         ...
 
     def verify(self) -> None:
-        """Raise when documents that may be seen have been taken away."""
+        """Raise an error if visible documents may have been removed since the read began."""
         ...
 
 
 class Guard(Struct, frozen=True):
-    """A server's own condition (a shard shows only what it owns); no filter is written so."""
+    """A server-imposed condition, such as shard ownership. It has no query syntax."""
 
     rule: GuardRule
 

@@ -1,4 +1,4 @@
-"""BSON type codes and their aliases, as `$type` and `$jsonSchema` name them."""
+"""BSON type codes and their aliases, as used by `$type` and `$jsonSchema`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ TYPE_CODES: Final[dict[str, int]] = {
 TYPE_NAMES: Final[dict[int, str]] = {code: name for name, code in TYPE_CODES.items()}
 
 NUMBER_CODES: Final = (1, 16, 18, 19)
-"""What the alias `number` stands for."""
+"""The types that the alias `number` matches."""
 
 _INT32_MIN: Final = -(2**31)
 _INT32_MAX: Final = 2**31 - 1
@@ -76,7 +76,7 @@ _CODES_BY_TYPE: Final[dict[type, int]] = {
 
 
 def type_code(value: Any) -> int:
-    """Return the BSON type code of a value (plain integers beyond 32 bits are longs)."""
+    """Return a value's BSON type code. A Python int that exceeds 32 bits is a long."""
     kind = value.__class__
     code = _CODES_BY_TYPE.get(kind)
     if code == 16 and not _INT32_MIN <= value <= _INT32_MAX:
@@ -92,7 +92,7 @@ def type_code(value: Any) -> int:
 
 
 def parse_types(spec: Any, name: str = "$type") -> tuple[tuple[int, ...], bool]:
-    """Read an operand of `$type` into type codes and whether `number` was among them."""
+    """Parse the operand of `$type` into type codes and a flag for the alias `number`."""
     codes: list[int] = []
     number = False
     for item in spec if isinstance(spec, list) else [spec]:

@@ -1,6 +1,6 @@
-"""Geometry for queries: GeoJSON and legacy shapes, on the sphere and in the plane.
+"""Geospatial queries: GeoJSON and legacy shapes, on the sphere and in the plane.
 
-`sphere` has the arithmetic of points and arcs, `loops` polygons, `geojson` reads stored and
-queried shapes, `regions` says what a query looks for, `parse` reads the operators' operands and
-`match` compiles them. Edges on the sphere are great circles, as in MongoDB.
+`sphere`, `loops` and `shapes` implement spherical geometry, in which edges are great-circle arcs as
+in MongoDB. `geojson` parses shapes, `parse` turns query operands into `regions`, and `match`
+compiles predicates. `cells` and `cover` support 2dsphere indexes, and `grid` supports 2d indexes.
 """

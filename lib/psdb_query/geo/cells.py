@@ -1,13 +1,14 @@
-"""Cells of the sphere: a cube's six faces, each divided into four again and again.
+"""Hierarchical cells for 2dsphere indexes: a quadtree on each face of a cube, similar to S2.
 
-A point of the sphere is seen from the centre on a face of the cube around it, at two angles
-between -45° and 45°, each mapped to 0…1: cells of one level are then nearly equal (the longest
-radius is 1.5 times the shortest) and their edges are great circles. A cell's number is its
-face (3 bits), two bits a level, a 1 and zeros: numbers of cells within a cell are an interval
-around its own, the cells around it are found by dropping bits.
+A point is projected from the center of the sphere onto a face of the enclosing cube. Its two
+angles, each between -45° and 45°, are mapped to the range 0 to 1. Cells of one level are therefore
+similar in size (their radii differ by a factor of at most 1.5), and their edges are great circles.
+A cell ID consists of the face (3 bits), two bits per level, a one bit and trailing zeros. The IDs
+of a cell's descendants form an interval around its own ID, and its ancestors are found by dropping
+bits.
 
-Invariants: a point's leaf cell lies within every cell that contains the point; `CELL_RADII`
-never is too small.
+Invariants: a point's leaf cell lies within every cell that contains the point, and `CELL_RADII`
+never underestimates.
 """
 
 from __future__ import annotations
@@ -19,15 +20,15 @@ from psdb_query.geo import sphere
 from psdb_query.geo.sphere import Vector
 
 LEVEL_MAX: Final = 30
-"""Level of the smallest cells, about a centimetre wide."""
+"""The level of leaf cells, which are about one centimeter wide."""
 
 Cell: TypeAlias = tuple[int, int, int, int]
-"""Face, level, and the two positions within the face, each below `2 ** level`."""
+"""Face, level, and the two coordinates within the face, each less than `2 ** level`."""
 
 ROOTS: Final[tuple[Cell, ...]] = tuple((face, 0, 0, 0) for face in range(6))
 
 CELL_RADII: Final = tuple(1.3 * 2.0**-level for level in range(LEVEL_MAX + 1))
-"""Per level an angle from a cell's centre beyond which none of the cell lies."""
+"""For each level, an upper bound on the angle from a cell's center to any of its points."""
 
 _SIDE: Final = 1 << LEVEL_MAX
 _TO_UNIT: Final = 4 / math.pi
@@ -43,7 +44,7 @@ _SPREAD: Final = tuple(_spread(value) for value in range(1024))
 
 
 def interleave(i: int, j: int) -> int:
-    """Return the bits of two numbers below 2**32 in turn, those of `i` the higher ones."""
+    """Return the Morton code of two 32-bit numbers, with the bits of `i` in the odd positions."""
     low, high = _SPREAD, 1023
     return (
         (low[i & high] | low[i >> 10 & high] << 20 | low[i >> 20 & high] << 40
@@ -53,12 +54,12 @@ def interleave(i: int, j: int) -> int:
 
 
 def signed(number: int) -> int:
-    """Return 64 bits as the signed number they are."""
+    """Reinterpret an unsigned 64-bit integer as signed."""
     return number - _WRAP if number >= _SIGN else number
 
 
 def leaf_of(p: Vector) -> Cell:
-    """Return the smallest cell that contains a point."""
+    """Return the leaf cell that contains a point."""
     x, y, z = p
     ax, ay, az = abs(x), abs(y), abs(z)
     if ax >= ay and ax >= az:
@@ -73,7 +74,6 @@ def leaf_of(p: Vector) -> Cell:
 
 
 def centre_of(cell: Cell) -> Vector:
-    """Return the point in the middle of a cell."""
     face, level, i, j = cell
     size = 1 << level
     u = math.tan(((2 * i + 1) / size - 1) / _TO_UNIT)
@@ -88,7 +88,6 @@ def centre_of(cell: Cell) -> Vector:
 
 
 def children_of(cell: Cell) -> tuple[Cell, ...]:
-    """Return the four cells that a cell consists of."""
     face, level, i, j = cell
     level, i, j = level + 1, 2 * i, 2 * j
     return (face, level, i, j), (face, level, i, j + 1), (face, level, i + 1, j), (
@@ -97,20 +96,19 @@ def children_of(cell: Cell) -> tuple[Cell, ...]:
 
 
 def ancestor_of(cell: Cell, level: int) -> Cell:
-    """Return the cell of a level that a cell lies in."""
     face, own, i, j = cell
     return face, level, i >> (own - level), j >> (own - level)
 
 
 def number_of(cell: Cell) -> int:
-    """Return the number of a cell as a signed integer of 64 bits."""
+    """Return a cell's ID as a signed 64-bit integer."""
     face, level, i, j = cell
     rest = 2 * (LEVEL_MAX - level)
     return signed(face << 61 | interleave(i, j) << (rest + 1) | 1 << rest)
 
 
 def span_of(cell: Cell) -> tuple[int, int]:
-    """Return the least and the greatest number of the cells within a cell, itself included."""
+    """Return the smallest and largest ID among a cell and its descendants."""
     number = number_of(cell)
     reach = (1 << 2 * (LEVEL_MAX - cell[1])) - 1
     return number - reach, number + reach

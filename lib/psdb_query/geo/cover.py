@@ -1,8 +1,9 @@
-"""Coverings: few cells that contain every point of a shape.
+"""Cell coverings: a small set of cells whose union contains a shape on the sphere.
 
-A covering may contain more than the shape, never less. Cells are divided, the largest first, as
-long as there are not too many; those wholly inside the shape stay whole. What of the shape
-may touch a cell is handed down, so that a small cell looks at few edges.
+A covering may be larger than the shape but never smaller. Cells are subdivided, largest first,
+until the cell limit is reached. Cells entirely inside the shape are not subdivided. Each cell
+passes only the parts of the shape that may touch it to its children, so a small cell is tested
+against few edges.
 """
 
 from __future__ import annotations
@@ -22,31 +23,30 @@ from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import Vector
 
 CELLS_MAX: Final = 24
-"""Cells of a covering, at most."""
+"""The default maximum number of cells in a covering."""
 FINEST: Final = 23
-"""No covering has smaller cells than those of this level, which are a metre wide."""
+"""The finest level used in coverings. Its cells are about one meter wide."""
 _SLACK: Final = 1e-8
-"""Angle by which coverings reach beyond the shape: touching counts as meeting."""
+"""The angle by which a covering extends beyond its shape, because touching counts as a match."""
 
 INSIDE: Final = object()
-"""A cell lies in the shape as a whole."""
+"""Marks a cell that lies entirely inside the shape."""
 
 Part: TypeAlias = Any
-"""What of a shape may touch a cell: None for nothing, `INSIDE`, or what is handed down."""
+"""The part of a shape that may touch a cell: None, `INSIDE`, or a shape-specific value."""
 
 Narrow: TypeAlias = Callable[[Vector, float, Part], Part]
-"""`(centre, radius, what the parent has) -> what a cell has`."""
+"""Maps a cell's center and radius, and the parent's clipped shape, to the cell's clipped shape."""
 
 
 def cover(narrow: Narrow, whole: Part, cells_max: int, finest: int = FINEST) -> list[Cell]:
-    """Return cells that together contain a shape.
+    """Return cells whose union contains a shape.
 
     Args:
-        narrow: Tells what of the shape may touch a cell.
-        whole: The shape itself, as the first thing to be narrowed.
-        cells_max: How many there may be; the six faces are not counted.
-        finest: No cell is smaller than those of this level.
-
+        clip: Computes the part of the shape that may touch a cell.
+        whole: The entire shape, which is clipped to the root cells.
+        cells_max: The maximum number of cells. The six root cells may exceed it.
+        finest: The deepest level to use.
     """
     done: list[Cell] = []
     waiting = deque(_touched(narrow, ROOTS, whole, done))
@@ -69,7 +69,7 @@ def cover(narrow: Narrow, whole: Part, cells_max: int, finest: int = FINEST) -> 
 def _touched(
     narrow: Narrow, cells: Iterable[Cell], part: Part, inside: list[Cell]
 ) -> list[tuple[Cell, Part]]:
-    """Return the cells that the shape may touch; those within it go to `inside`."""
+    """Return the cells that may cross the shape's boundary; append interior ones to `inside`."""
     found = []
     for cell in cells:
         kept = narrow(centre_of(cell), CELL_RADII[cell[1]], part)
@@ -81,7 +81,7 @@ def _touched(
 
 
 def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
-    """Cover all within an angle of a point."""
+    """Cover a spherical cap."""
     middle, reach = cap.centre, cap.radius + _SLACK
 
     def narrow(centre: Vector, radius: float, part: Part) -> Part:
@@ -116,7 +116,7 @@ def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]
             if sphere.angle(bound[0], centre) > bound[1] + radius:
                 return None
             if radius > 4 * bound[1]:
-                return part  # the whole of it is small beside the cell
+                return part  # the shape is much smaller than the cell
         return _narrowed(part, centre, radius + _SLACK)
 
     return cover(narrow, pieces, cells_max)
@@ -137,7 +137,7 @@ def _narrowed(pieces: _Pieces, centre: Vector, reach: float) -> Part:
 
 
 def _bound_of(geometry: Geometry) -> tuple[Vector, float] | None:
-    """Return centre and angle of a cap around a geometry; None if it may not be small."""
+    """Return the center and radius of a bounding cap, or None if the geometry may be large."""
     if geometry.strict:
         return None
     vertices = [*geometry.points, *(point for line in geometry.lines for point in line)]
@@ -149,5 +149,5 @@ def _bound_of(geometry: Geometry) -> tuple[Vector, float] | None:
         return None
     centre = sphere.unit(total)
     reach = max(sphere.angle(centre, vertex) for vertex in vertices)
-    # Within a hemisphere the arcs between vertices, and what they enclose, stay within the cap.
+    # A cap smaller than a hemisphere is convex, so it also contains the edges and interiors.
     return (centre, reach + _SLACK) if reach < math.pi / 3 else None

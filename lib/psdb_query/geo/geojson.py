@@ -1,7 +1,7 @@
-"""GeoJSON and legacy coordinate pairs, read into geometries.
+"""Parsing and validation of GeoJSON objects and legacy coordinate pairs.
 
-Stored shapes and queried ones are read alike, save that a stored legacy point may have further
-fields and that the caller of `parse_stored` takes an error for "no geometry".
+Stored shapes and query shapes follow the same rules, with two exceptions: a stored legacy point may
+have extra fields, and `parse_stored` treats an invalid value as having no geometry.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _STRICT_NAME: Final = "urn:x-mongodb:crs:strictwinding:EPSG:4326"
 
 
 def bad(message: str) -> MongoError:
-    """Make the error of a malformed shape (2)."""
+    """Return the BadValue (2) error for a malformed shape."""
     return MongoError(Code.BAD_VALUE, message)
 
 
@@ -38,14 +38,14 @@ def number(value: Any) -> float:
 
 
 def is_number(value: Any) -> bool:
-    """Tell whether a value is one of the four kinds of number."""
+    """Return whether a value has a numeric BSON type."""
     return value.__class__ in _NUMBERS
 
 
 def flat_point(value: Any, *, more: bool = False) -> tuple[float, float]:
-    """Read two numbers from an array or the first two fields of an object.
+    """Parse a coordinate pair from an array or from the first two fields of an object.
 
-    `more` allows further elements behind them.
+    `more` allows additional elements after them.
     """
     if value.__class__ is dict:
         items = list(value.values())
@@ -64,12 +64,12 @@ def flat_point(value: Any, *, more: bool = False) -> tuple[float, float]:
 
 
 def on_sphere(x: float, y: float) -> bool:
-    """Tell whether a pair is a longitude and a latitude."""
+    """Return whether a pair is a valid longitude and latitude."""
     return -180 <= x <= 180 and -90 <= y <= 90
 
 
 def to_sphere(x: float, y: float) -> Vector:
-    """Turn longitude and latitude into a point; 2 when they are out of bounds."""
+    """Convert longitude and latitude to a unit vector. Raises BadValue (2) if out of range."""
     if not on_sphere(x, y):
         raise bad(f"Longitude/latitude is out of bounds, lng: {x:g} lat: {y:g}")
     return sphere.from_degrees(x, y)
@@ -106,7 +106,7 @@ def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
 
 
 def _ring(value: Any) -> list[Vector]:
-    """Read a closed ring into its different vertices."""
+    """Parse a closed ring into its distinct vertices."""
     points = _coordinates(value)
     if not points:
         raise bad(f"Loop has no vertices: {text_of(value)}")
@@ -154,9 +154,10 @@ def _check_holes(loops: list[Loop], value: Any) -> None:
 
 
 def check_holes(shape: Any) -> None:
-    """Raise 2 for holes that lie along the edge around them, or meet it more than once.
+    """Raise BadValue (2) if a hole shares an edge or several vertices with the exterior ring.
 
-    Asked of queries and of what is written: documents that are stored may have them.
+    This is checked for queries and writes only, because documents that are already stored may
+    contain such polygons.
     """
     kind = shape.get("type") if shape.__class__ is dict else None
     if kind == "Polygon" and len(shape["coordinates"]) > 1:
@@ -199,7 +200,7 @@ def _strict_polygon(value: Any) -> Polygon:
 
 
 def _is_strict(shape: Document, *, allowed: bool = False) -> bool:
-    """Read the coordinate system: True for the one with strict winding order."""
+    """Parse the `crs` field and return whether it specifies strict winding order."""
     if "crs" not in shape:
         return False
     crs = shape["crs"]
@@ -299,7 +300,7 @@ _READERS: Final[dict[str, Callable[[Document], Geometry]]] = {
 
 
 KINDS: Final = frozenset(_READERS)
-"""The types of GeoJSON that there are."""
+"""The GeoJSON geometry types."""
 
 
 def _reader(shape: Document) -> Callable[[Document], Geometry] | None:
@@ -308,7 +309,7 @@ def _reader(shape: Document) -> Callable[[Document], Geometry] | None:
 
 
 def parse_geometry(shape: Any) -> Geometry:
-    """Read a GeoJSON object; MongoError 2 when it is malformed."""
+    """Parse a GeoJSON object. Raises BadValue (2) if it is malformed."""
     reader = _reader(shape) if shape.__class__ is dict else None
     if reader is None:
         raise bad(f"unknown GeoJSON type: {text_of(shape)}")
@@ -316,7 +317,7 @@ def parse_geometry(shape: Any) -> Geometry:
 
 
 def parse_stored(value: Any) -> Geometry | None:
-    """Read what a document holds: GeoJSON or a legacy point; None when it is neither."""
+    """Parse a stored value as GeoJSON or a legacy point. Return None if it is neither."""
     try:
         if value.__class__ is dict and _reader(value) is not None:
             return parse_geometry(value)
@@ -326,7 +327,7 @@ def parse_stored(value: Any) -> Geometry | None:
 
 
 def read_stored(value: Any) -> Geometry:
-    """Read what an index on the sphere has to take in; MongoError 2 when it is malformed."""
+    """Parse a value for a 2dsphere index. Raises BadValue (2) if it is malformed."""
     if value.__class__ is dict and "type" in value and not is_number(next(iter(value.values()))):
         return parse_geometry(value)
     x, y = flat_point(value, more=True)
@@ -334,7 +335,7 @@ def read_stored(value: Any) -> Geometry:
 
 
 def legacy_point(value: Any, *, more: bool = False) -> Geometry:
-    """Read a coordinate pair, which is on the sphere only if it is a longitude and latitude."""
+    """Parse a coordinate pair. It has a point on the sphere only if it is within range."""
     x, y = flat_point(value, more=more)
     points = (sphere.from_degrees(x, y),) if on_sphere(x, y) else ()
     return Geometry(points=points, flat=(x, y))

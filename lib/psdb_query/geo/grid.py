@@ -1,8 +1,8 @@
-"""The grid of a 2d index: a square of the plane divided into four again and again.
+"""The grid of a 2d index: a quadtree over a square region of the plane.
 
-A cell's number is the two positions' bits in turn, `2 * bits` of them for the smallest cells;
-the numbers of the smallest cells within a larger one are an interval. A point has the number
-of the smallest cell that it is in; what lies outside the square has none.
+A leaf cell's ID is the Morton code of its coordinates and has `2 * bits` bits. The leaves of a
+larger cell therefore form an interval of IDs. A point is indexed under the ID of its leaf cell.
+Points outside the square have no ID.
 """
 
 from __future__ import annotations
@@ -18,25 +18,24 @@ from psdb_query.geo.cells import interleave
 from psdb_query.geo.regions import Box, Cap, Circle, Flat, FlatPolygon
 
 Square: TypeAlias = tuple[int, int, int]
-"""Level and the two positions, each below `2 ** level`."""
+"""A cell: its level and its two coordinates, each less than `2 ** level`."""
 FlatRegion: TypeAlias = Box | Cap | Circle | FlatPolygon
 
 ROOT: Final[Square] = (0, 0, 0)
 _OFFSET: Final = 1 << 63
-"""Taken from a cell's number to make it a signed number of 64 bits."""
+"""Subtracted from a Morton code to make it a signed 64-bit integer."""
 _SLACK: Final = 1e-9
 _CORNERS_DEGREES: Final = 90
-"""In a rectangle no larger than this the corners are the farthest from the middle."""
+"""In a rectangle up to this size, the corners are the farthest points from the center."""
 
 
 class Grid(Struct, frozen=True):
-    """A 2d index's grid.
+    """The grid of a 2d index.
 
-    Args:
-        bits: Of precision for each coordinate, 1 to 32.
-        low: Least coordinate.
-        high: Greatest coordinate.
-
+    Attributes:
+        bits: The precision of each coordinate, from 1 to 32 bits.
+        low: The minimum coordinate.
+        high: The maximum coordinate.
     """
 
     bits: int = 26
@@ -44,25 +43,24 @@ class Grid(Struct, frozen=True):
     high: float = 180.0
 
     def contains(self, point: Flat) -> bool:
-        """Tell whether a point is within the square."""
         return all(self.low <= value <= self.high for value in point)
 
     def number(self, point: Flat) -> int:
-        """Return the number of the smallest cell that contains a point of the square."""
+        """Return the ID of the leaf cell that contains a point of the grid."""
         size = 1 << self.bits
         scale = size / (self.high - self.low)
         i, j = (min(int((value - self.low) * scale), size - 1) for value in point)
         return interleave(i, j) - _OFFSET
 
     def span(self, square: Square) -> tuple[int, int]:
-        """Return the least and the greatest number of the smallest cells within a cell."""
+        """Return the smallest and largest leaf ID within a cell."""
         level, i, j = square
         rest = 2 * (self.bits - level)
         first = interleave(i, j) << rest
         return first - _OFFSET, first + (1 << rest) - 1 - _OFFSET
 
     def box(self, square: Square) -> tuple[float, float, float, float]:
-        """Return the least and greatest x, then those of y, a little widened."""
+        """Return a cell's bounds as (min x, max x, min y, max y), widened for rounding errors."""
         level, i, j = square
         side = (self.high - self.low) / (1 << level)
         slack = (self.high - self.low) * _SLACK
@@ -70,7 +68,7 @@ class Grid(Struct, frozen=True):
         return x - slack, x + side + slack, y - slack, y + side + slack
 
     def cover(self, region: FlatRegion, cells_max: int) -> list[Square]:
-        """Return cells that together contain every point of the square that is in a region."""
+        """Return cells whose union contains the part of the region that is inside the grid."""
         done: list[Square] = []
         waiting = deque([ROOT] if may_touch(region, self.box(ROOT)) else [])
         while waiting:
@@ -87,13 +85,12 @@ class Grid(Struct, frozen=True):
 
 
 def children_of(square: Square) -> tuple[Square, ...]:
-    """Return the four cells that a cell consists of."""
     level, i, j = square[0] + 1, 2 * square[1], 2 * square[2]
     return (level, i, j), (level, i, j + 1), (level, i + 1, j), (level, i + 1, j + 1)
 
 
 def may_touch(region: FlatRegion, box: tuple[float, float, float, float]) -> bool:
-    """Tell whether a region may have a point in a rectangle; a wrong yes is allowed."""
+    """Return whether a region may intersect a rectangle. False positives are allowed."""
     x1, x2, y1, y2 = box
     if isinstance(region, Box):
         (low_x, low_y), (high_x, high_y) = region.low, region.high
@@ -124,38 +121,38 @@ def _segment_distance(p: Flat, a: Flat, b: Flat) -> float:
 
 
 def flat_distance(p: Flat, box: tuple[float, float, float, float]) -> float:
-    """Return the distance of a point from a rectangle, 0 within."""
+    """Return the distance from a point to a rectangle, which is 0 for a point inside it."""
     x1, x2, y1, y2 = box
     return math.hypot(max(x1 - p[0], 0.0, p[0] - x2), max(y1 - p[1], 0.0, p[1] - y2))
 
 
 def flat_reach(p: Flat, box: tuple[float, float, float, float]) -> float:
-    """Return the distance of a point from the farthest point of a rectangle."""
+    """Return the distance from a point to the farthest point of a rectangle."""
     x1, x2, y1, y2 = box
     return math.hypot(max(abs(x1 - p[0]), abs(p[0] - x2)), max(abs(y1 - p[1]), abs(p[1] - y2)))
 
 
 def _around(box: tuple[float, float, float, float]) -> tuple[sphere.Vector, float] | None:
-    """Return a cap around the part of a rectangle of degrees that is on the sphere."""
+    """Return a bounding cap for the valid part of a longitude-latitude rectangle."""
     x1, x2, y1, y2 = box
     x1, x2, y1, y2 = max(x1, -180.0), min(x2, 180.0), max(y1, -90.0), min(y2, 90.0)
     if x1 > x2 or y1 > y2:
         return None
     centre = sphere.from_degrees((x1 + x2) / 2, (y1 + y2) / 2)
     if max(x2 - x1, y2 - y1) > _CORNERS_DEGREES:
-        # Along the meridian first, then along the parallel, every point is no farther than this.
+        # An upper bound: the length of a path along a meridian and then along a parallel.
         return centre, math.radians((x2 - x1 + y2 - y1) / 2)
     corners = sphere.from_degrees(x2, y1), sphere.from_degrees(x2, y2)
     return centre, max(sphere.angle(centre, corner) for corner in corners) + _SLACK
 
 
 def sphere_distance(p: sphere.Vector, box: tuple[float, float, float, float]) -> float:
-    """Return an angle that no point of a rectangle of degrees is nearer than."""
+    """Return a lower bound on the angle from a point to a longitude-latitude rectangle."""
     around = _around(box)
     return math.inf if around is None else max(0.0, sphere.angle(p, around[0]) - around[1])
 
 
 def sphere_reach(p: sphere.Vector, box: tuple[float, float, float, float]) -> float:
-    """Return an angle that no point of a rectangle of degrees is farther than."""
+    """Return an upper bound on the angle from a point to any point of such a rectangle."""
     around = _around(box)
     return math.inf if around is None else sphere.angle(p, around[0]) + around[1]

@@ -1,8 +1,7 @@
-"""Loops and polygons on the sphere: what is inside, what crosses, how far away.
+"""Spherical polygons and their boundary loops: containment, intersection and distance.
 
-A loop is closed by its last edge and has its inside on its left. A point on an edge is inside.
-Whether a point is inside follows from how often the arc to it from a point known to be inside
-crosses the edges.
+A loop is closed by its last edge, and its interior is on the left. Points on an edge count as
+inside. The point-in-polygon test counts how many edges the arc from a known interior point crosses.
 """
 
 from __future__ import annotations
@@ -22,12 +21,11 @@ _PARALLEL: Final = 1e-9
 
 
 class Loop:
-    """A simple closed line.
+    """A simple closed polyline.
 
     Args:
-        vertices: At least three different points, without the first one repeated.
-        normalize: Turn the loop round if its inside is more than a hemisphere.
-
+        vertices: At least three distinct points, without repeating the first.
+        normalize: Whether to reverse the loop if its interior exceeds a hemisphere.
     """
 
     __slots__ = ("_anchors", "_bound", "edges", "outside", "vertices")
@@ -40,16 +38,16 @@ class Loop:
         ]
         self._anchors = self._find_anchors()
         self.outside = self._beside_edge(0, -1)
-        """A point that is not inside."""
+        """A point outside the loop."""
         self._bound = self._find_bound() if normalize else None
 
     @property
     def inside(self) -> Vector:
-        """A point that is inside, not on an edge."""
+        """A point strictly inside the loop."""
         return self._anchors[0]
 
     def _beside_edge(self, index: int, side: int) -> Vector:
-        """Return a point close to the middle of an edge, on its left (1) or right (-1)."""
+        """Return a point near the midpoint of an edge, on its left (1) or right (-1)."""
         a, b = self.edges[index]
         at = sphere.middle(a, b)
         others = (edge for i, edge in enumerate(self.edges) if i != index)
@@ -58,12 +56,12 @@ class Loop:
         return sphere.unit(sphere.blend(at, 1, sphere.unit(sphere.cross(a, b)), offset))
 
     def _find_anchors(self) -> list[Vector]:
-        """Return points inside beside the longest edges."""
+        """Return interior reference points next to the longest edges."""
         longest = sorted(range(len(self.edges)), key=lambda i: -sphere.angle(*self.edges[i]))
         return [self._beside_edge(index, 1) for index in longest[:3]]
 
     def _find_bound(self) -> tuple[Vector, float] | None:
-        """Return centre and cosine of a cap around the loop, if one below a hemisphere will do."""
+        """Return the center and cosine of a bounding cap smaller than a hemisphere, or None."""
         total = (0.0, 0.0, 0.0)
         for vertex in self.vertices:
             total = sphere.blend(total, 1, vertex, 1)
@@ -74,18 +72,17 @@ class Loop:
         return (centre, cosine - TOUCH * 4) if cosine > 0.01 else None
 
     def contains(self, p: Vector) -> bool:
-        """Tell whether a point is inside or on an edge."""
+        """Return whether a point is inside or on an edge."""
         bound = self._bound
         if bound is not None and sphere.dot(bound[0], p) < bound[1]:
             return False
         return self.on_edge(p) or self._encloses(p)
 
     def strictly_contains(self, p: Vector) -> bool:
-        """Tell whether a point is inside and not on an edge."""
+        """Return whether a point is inside and not on an edge."""
         return not self.on_edge(p) and self._encloses(p)
 
     def on_edge(self, p: Vector) -> bool:
-        """Tell whether a point touches an edge."""
         return any(sphere.distance_to_arc(p, a, b) <= TOUCH for a, b in self.edges)
 
     def _encloses(self, p: Vector) -> bool:
@@ -96,7 +93,7 @@ class Loop:
         return sphere.dot(self._anchors[0], p) > 0
 
     def _crossings(self, start: Vector, end: Vector, plane: Vector) -> int:
-        """Count the edges that the arc crosses, a vertex on its way counting for one side."""
+        """Count the edges that an arc crosses. A vertex on the arc counts as being on one side."""
         count = 0
         dot, cross = sphere.dot, sphere.cross
         sides = [dot(plane, vertex) for vertex in self.vertices]
@@ -110,12 +107,12 @@ class Loop:
         return count
 
     def distance(self, p: Vector) -> float:
-        """Return the angle between a point and the nearest point of the edges."""
+        """Return the angle from a point to the nearest edge."""
         return sphere.distance_to_line(p, self.edges)
 
 
 def turning(vertices: list[Vector]) -> float:
-    """Return the sum of the loop's turns: 2π less the area on its left."""
+    """Return the sum of a loop's turning angles, which is 2π minus the area on its left."""
     total = 0.0
     for index, here in enumerate(vertices):
         before = vertices[index - 1]
@@ -127,7 +124,7 @@ def turning(vertices: list[Vector]) -> float:
 
 
 def self_crossing(vertices: list[Vector]) -> tuple[int, int] | None:
-    """Return two edges of a loop that cross or touch where they should not."""
+    """Return the indexes of two edges at which a loop intersects itself, or None."""
     edges = list(zip(vertices, [*vertices[1:], vertices[0]], strict=True))
     count = len(edges)
     spans = [sphere.arc_heights(a, b) for a, b in edges]
@@ -149,14 +146,14 @@ def self_crossing(vertices: list[Vector]) -> tuple[int, int] | None:
 
 
 def _turns_back(edge: Arc, following: Arc) -> bool:
-    """Tell whether an edge runs back over the one before it."""
+    """Return whether an edge doubles back over the preceding one."""
     a, b = edge
     _, c = following
     return sphere.distance_to_arc(a, b, c) <= TOUCH or sphere.distance_to_arc(c, a, b) <= TOUCH
 
 
 class Polygon:
-    """An outer loop with holes."""
+    """An exterior loop with holes."""
 
     __slots__ = ("holes", "outer")
 
@@ -165,46 +162,43 @@ class Polygon:
         self.holes = holes
 
     def loops(self) -> Iterator[Loop]:
-        """Yield the outer loop, then the holes."""
+        """Yield the exterior loop, then the holes."""
         yield self.outer
         yield from self.holes
 
     def edges(self) -> Iterator[Arc]:
-        """Yield the edges of all loops."""
         for loop in self.loops():
             yield from loop.edges
 
     def contains_point(self, p: Vector) -> bool:
-        """Tell whether a point is inside or on an edge (a hole's edge included)."""
+        """Return whether a point is inside or on an edge, including the edge of a hole."""
         return self.outer.contains(p) and not any(hole.strictly_contains(p) for hole in self.holes)
 
     def contains_arc(self, a: Vector, b: Vector) -> bool:
-        """Tell whether a whole arc is inside: each piece between two meetings with edges is."""
+        """Return whether an arc is inside, by testing each segment between edge crossings."""
         if not (self.contains_point(a) and self.contains_point(b)):
             return False
         return all(map(self.contains_point, self._pieces(a, b)))
 
     def contains_line(self, points: Sequence[Vector]) -> bool:
-        """Tell whether a whole line is inside."""
         pairs = pairwise(points)
         return all(self.contains_arc(a, b) for a, b in pairs)
 
     def contains_polygon(self, other: Polygon) -> bool:
-        """Tell whether the whole of another polygon is inside."""
         if not all(self.contains_arc(a, b) for a, b in other.edges()):
             return False
-        # No edge leaves, so what is cut out of this one is wholly in the other or wholly not.
+        # Each excluded area of this polygon is now entirely inside or outside the other one.
         if other.contains_point(self.outer.outside):
             return False
         return not any(other.contains_point(hole.inside) for hole in self.holes)
 
     def touches_line(self, points: Sequence[Vector]) -> bool:
-        """Tell whether a piece of a line is inside, or along an edge in the edge's direction."""
+        """Return whether a line enters the interior or shares an edge in the same direction."""
         own = set(self.edges())
         return any((a, b) in own or self._is_entered(a, b) for a, b in pairwise(points))
 
     def touches_polygon(self, other: Polygon) -> bool:
-        """Tell whether another polygon has more in common than edges and corners."""
+        """Return whether the interiors of the polygons overlap."""
         return (
             self._has_inside(other.outer.inside)
             or other._has_inside(self.outer.inside)
@@ -213,17 +207,17 @@ class Polygon:
         )
 
     def _has_inside(self, p: Vector) -> bool:
-        """Tell whether a point is inside and on no edge."""
+        """Return whether a point is strictly inside."""
         return self.outer.strictly_contains(p) and not any(hole.contains(p) for hole in self.holes)
 
     def _is_entered(self, a: Vector, b: Vector) -> bool:
-        """Tell whether some piece of an arc is inside."""
+        """Return whether any part of an arc is strictly inside."""
         return any(self._has_inside(p) for p in (a, b)) or any(
             self._has_inside(middle) for middle in self._pieces(a, b)
         )
 
     def _pieces(self, a: Vector, b: Vector) -> Iterator[Vector]:
-        """Yield the middles of the pieces into which the edges cut an arc."""
+        """Yield the midpoints of the segments into which the edges divide an arc."""
         cuts = [a, b]
         for c, d in self.edges():
             at = sphere.crossing(a, b, c, d)
@@ -237,7 +231,7 @@ class Polygon:
             yield sphere.middle(first, second)
 
     def distance(self, p: Vector) -> float:
-        """Return the angle from a point to the polygon, 0 inside."""
+        """Return the angle from a point to the polygon, which is 0 for a point inside it."""
         if self.contains_point(p):
             return 0.0
         return min(loop.distance(p) for loop in self.loops())

@@ -1,4 +1,4 @@
-"""Geospatial conditions compiled to tests of values and distances of documents."""
+"""Compilation of geospatial conditions to predicates and distance functions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from psdb_query.geo.shapes import Geometry
 
 
 def within(region: Region) -> Test:
-    """Compile `$geoWithin`: the value is a geometry that lies wholly in the region."""
+    """Compile `$geoWithin`, which matches a geometry that lies entirely in the region."""
     if isinstance(region, (Cap, Geometry)):
         return lambda value: _on_sphere(value, region.contains)
     contains_flat = region.contains_flat
@@ -38,7 +38,7 @@ def _on_sphere(value: Any, relation: Callable[[Geometry], bool]) -> bool:
     if value.__class__ is not list and value.__class__ is not dict:
         return False
     geometry = parse_stored(value)
-    # A stored polygon with strict winding order never matches; neither does a pair off the sphere.
+    # A stored polygon with strict winding order never matches, nor does an out-of-range pair.
     if geometry is None or geometry.strict:
         return False
     if not (geometry.points or geometry.lines or geometry.polygons):
@@ -47,7 +47,7 @@ def _on_sphere(value: Any, relation: Callable[[Geometry], bool]) -> bool:
 
 
 def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
-    """Compile the distance of one value, None if it is no geometry or beyond the limits."""
+    """Compile a distance function that returns None for a non-geometry or beyond the limits."""
 
     def distance(value: Any) -> float | None:
         if value.__class__ is not list and value.__class__ is not dict:
@@ -61,7 +61,7 @@ def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
 def nearest_in_document(
     path: str, near: NearPoint
 ) -> Callable[[Document], tuple[float, Any] | None]:
-    """Compile the least distance at a path of a document, and the geometry that has it."""
+    """Compile a function that returns the nearest geometry at a path, preceded by its distance."""
     measure = distance_of_value(near)
     found: list[tuple[float, Any]] = []
 

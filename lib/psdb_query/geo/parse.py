@@ -1,4 +1,4 @@
-"""Operands of `$geoWithin`, `$geoIntersects`, `$near` and `$nearSphere`."""
+"""Parsing of the operands of `$geoWithin`, `$geoIntersects`, `$near` and `$nearSphere`."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ _SPECIFIERS: Final[dict[str, Callable[[Any], Region]]] = {
 
 
 def _region(spec: Document) -> tuple[str, Region]:
-    """Read `{$operator: {specifier: shape}}`."""
+    """Parse `{$operator: {specifier: shape}}`."""
     operator, value = next(iter(spec.items()))
     for name in list(spec)[1:]:
         raise bad(f"can't parse extra field: {name}: {text_of(spec[name])}")
@@ -91,7 +91,7 @@ def _region(spec: Document) -> tuple[str, Region]:
 
 
 def _is_pair(shape: Any) -> bool:
-    """Tell whether a shape is a legacy coordinate pair."""
+    """Return whether a shape is a legacy coordinate pair."""
     if shape.__class__ not in (dict, list):
         return False
     items = _items(shape)
@@ -99,7 +99,7 @@ def _is_pair(shape: Any) -> bool:
 
 
 def parse_within(spec: Document) -> Region:
-    """Read the operand of `$geoWithin`, which needs a region with an area."""
+    """Parse the operand of `$geoWithin`, which must be a region with an area."""
     operator, region = _region(spec)
     if isinstance(region, Geometry) and not region.polygons:
         raise bad(f"{operator} not supported with provided geometry: {text_of(spec)}")
@@ -107,18 +107,18 @@ def parse_within(spec: Document) -> Region:
 
 
 def parse_intersects(spec: Document) -> Region:
-    """Read the operand of `$geoIntersects`, which is of the sphere always."""
+    """Parse the operand of `$geoIntersects`, which must be a spherical region."""
     _, region = _region(spec)
     if not isinstance(region, (Cap, Geometry)):
         raise bad(f"$geoIntersect not supported with provided geometry: {text_of(spec)}")
     return region
 
 
-# Nearness.
+# Proximity queries
 
 
 def parse_near(spec: Document) -> NearPoint:
-    """Read `$near`, `$nearSphere` or `$geoNear` with its limits, in the old form or the new."""
+    """Parse `$near`, `$nearSphere` or `$geoNear` in the legacy or the `$geometry` syntax."""
     operator, value = next(iter(spec.items()))
     if not is_old_point(value):
         return _parse_new(spec, value)
@@ -141,7 +141,7 @@ def parse_near(spec: Document) -> NearPoint:
 
 
 def is_old_point(value: Any) -> bool:
-    """Tell whether a value is itself a point: a pair, or GeoJSON without `$geometry`."""
+    """Return whether an operand uses the legacy syntax: a point without `$geometry`."""
     items = _items(value)
     if len(items) >= 2 and is_number(items[0]) and is_number(items[1]):
         return True

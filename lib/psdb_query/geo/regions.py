@@ -1,4 +1,4 @@
-"""What a geospatial condition looks for: regions, and the point of a `$near`."""
+"""The operands of geospatial conditions: query regions and the query point of `$near`."""
 
 from __future__ import annotations
 
@@ -21,19 +21,17 @@ class Box(Struct, frozen=True):
     high: Flat
 
     def contains_flat(self, point: Flat) -> bool:
-        """Tell whether a point of the plane is inside."""
         x, y = point
         return self.low[0] <= x <= self.high[0] and self.low[1] <= y <= self.high[1]
 
 
 class Circle(Struct, frozen=True):
-    """`$center`: a disc in the plane, edge included."""
+    """`$center`: a disk in the plane, including its boundary."""
 
     centre: Flat
     radius: float
 
     def contains_flat(self, point: Flat) -> bool:
-        """Tell whether a point of the plane is inside."""
         return math.dist(self.centre, point) <= self.radius
 
 
@@ -43,9 +41,10 @@ class FlatPolygon(Struct, frozen=True):
     points: tuple[Flat, ...]
 
     def contains_flat(self, point: Flat) -> bool:
-        """Tell whether a point of the plane is inside.
+        """Return whether a point is inside, by ray casting.
 
-        Corners and level edges are; of the other edges those that have the inside on their left.
+        Vertices and horizontal edges count as inside. Other edges do if the interior is to their
+        left.
         """
         x, y = point
         inside = False
@@ -63,17 +62,15 @@ class FlatPolygon(Struct, frozen=True):
 
 
 class Cap(Struct, frozen=True):
-    """`$centerSphere`: all within an angle of a point of the sphere."""
+    """`$centerSphere`: a spherical cap, the points within an angle of a center."""
 
     centre: Vector
     radius: float
 
     def contains(self, geometry: Geometry) -> bool:
-        """Tell whether the whole geometry is inside."""
         return geometry.farthest(self.centre) <= self.radius + TOUCH
 
     def intersects(self, geometry: Geometry) -> bool:
-        """Tell whether the geometry has a point inside."""
         return geometry.distance(self.centre) <= self.radius + TOUCH
 
 
@@ -81,15 +78,12 @@ Region: TypeAlias = Box | Cap | Circle | FlatPolygon | Geometry
 
 
 class NearPoint(Struct, frozen=True):
-    """The point of a `$near` and its limits.
+    """The query point of `$near` and its distance limits.
 
-    Args:
-        flat: The point as written.
-        point: The point on the sphere; None for a distance in the plane.
-        unit: What an angle of one radian counts for (metres for GeoJSON, 1 for legacy pairs).
-        min_distance: Nothing nearer than this.
-        max_distance: Nothing farther than this.
-
+    Attributes:
+        flat: The coordinates as written.
+        point: The point on the sphere, or None if distances are planar.
+        unit: The distance for one radian: the Earth's radius in meters for GeoJSON, otherwise 1.
     """
 
     flat: Flat
@@ -105,11 +99,11 @@ class NearPoint(Struct, frozen=True):
 
     @property
     def is_geojson(self) -> bool:
-        """Whether distances are in metres."""
+        """Whether distances are in meters."""
         return self.unit != 1.0
 
     def distance(self, geometry: Geometry) -> float | None:
-        """Return the distance of a geometry, None if it has none in this system or is beyond."""
+        """Return the distance to a geometry, or None if it is undefined or outside the limits."""
         if self.point is None:
             if geometry.flat is None:
                 return None
@@ -118,7 +112,7 @@ class NearPoint(Struct, frozen=True):
         else:
             if not (geometry.points or geometry.lines or geometry.polygons):
                 return None
-            # Radians as well come from metres, with the last digit that this leaves them.
+            # Radians are derived from meters too, so that the rounding matches MongoDB's.
             metres = geometry.distance(self.point) * sphere.EARTH_RADIUS_METRES
             found = metres if self.is_geojson else metres / sphere.EARTH_RADIUS_METRES
         return found if self.min_distance <= found <= self.max_distance else None
@@ -127,7 +121,7 @@ class NearPoint(Struct, frozen=True):
 def near_sphere(
     longitude: float, latitude: float, *, metres: bool, least: float = 0.0, most: float = math.inf
 ) -> NearPoint:
-    """Make a point for distances on the sphere, in metres or in radians."""
+    """Return a query point for spherical distances, in meters or in radians."""
     unit = sphere.EARTH_RADIUS_METRES if metres else 1.0
     point = sphere.spot(longitude, latitude)
     return NearPoint((longitude, latitude), point, unit, least, most)

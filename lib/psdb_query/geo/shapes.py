@@ -1,4 +1,4 @@
-"""Geometries: collections of points, lines and polygons, and how they relate."""
+"""Spherical geometries made of points, lines and polygons, with their spatial predicates."""
 
 from __future__ import annotations
 
@@ -13,15 +13,12 @@ from psdb_query.geo.sphere import TOUCH, Vector
 
 
 class Geometry(Struct, frozen=True):
-    """What a stored or queried shape comes down to on the sphere.
+    """A stored or query shape, decomposed into primitives on the sphere.
 
-    Args:
-        points: Points.
-        lines: Lines of at least two points each.
-        polygons: Polygons.
-        flat: The coordinates `(x, y)` as written, if it is a single point.
-        strict: A polygon whose winding order says what is inside, however large.
-
+    Attributes:
+        lines: Polylines of at least two points each.
+        flat: The coordinates as written, if the shape is a single point.
+        strict: Whether winding order determines a polygon's interior, regardless of its size.
     """
 
     points: tuple[Vector, ...] = ()
@@ -31,7 +28,7 @@ class Geometry(Struct, frozen=True):
     strict: bool = False
 
     def contains(self, other: Geometry) -> bool:
-        """Tell whether each part of another geometry lies within one polygon of this one."""
+        """Return whether each primitive of `other` lies within one polygon of this geometry."""
         return (
             all(any(p.contains_point(x) for p in self.polygons) for x in other.points)
             and all(any(p.contains_line(x) for p in self.polygons) for x in other.lines)
@@ -39,7 +36,6 @@ class Geometry(Struct, frozen=True):
         )
 
     def intersects(self, other: Geometry) -> bool:
-        """Tell whether another geometry has a point in common with this one."""
         return (
             any(self._touches_point(point) for point in other.points)
             or any(self._touches_line(line) for line in other.lines)

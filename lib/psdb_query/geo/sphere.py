@@ -1,7 +1,7 @@
-"""Points and arcs on the unit sphere.
+"""Vector arithmetic for points and great-circle arcs on the unit sphere.
 
-A point is a unit vector `(x, y, z)`; an arc is the shorter great circle between two points that
-are neither equal nor antipodal. Angles are radians.
+A point is a unit vector `(x, y, z)`. An arc is the shorter great-circle path between two points
+that are neither equal nor antipodal. Angles are in radians.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import Final, TypeAlias
 Vector: TypeAlias = tuple[float, float, float]
 
 EARTH_RADIUS_METRES: Final = 6_378_100.0
-"""The radius with which MongoDB turns angles into metres."""
+"""The radius that MongoDB uses to convert angles to meters."""
 
 TOUCH: Final = 1e-9
-"""Closer than this (six millimetres on Earth) counts as touching."""
+"""Points closer than this angle (six millimeters on Earth) count as touching."""
 
 _TINY: Final = 1e-15
 
@@ -25,16 +25,16 @@ def from_degrees(longitude: float, latitude: float) -> Vector:
     """Return the point at a longitude and latitude."""
     phi = math.radians(latitude)
     theta = math.radians(longitude)
-    # The poles and the antimeridian are one point each, whatever the other coordinate.
+    # All representations of a pole, or of a point on the antimeridian, must give one vector.
     flat = 0.0 if abs(latitude) == 90 else math.cos(phi)
     across = 0.0 if abs(longitude) == 180 else math.sin(theta)
     return (flat * math.cos(theta), flat * across, math.sin(phi))
 
 
 def spot(longitude: float, latitude: float) -> Vector:
-    """Return the point at a longitude and latitude as distances are measured from it.
+    """Return the point at a longitude and latitude as the origin for measuring distances.
 
-    Unlike in `from_degrees` a pole is as far off as rounding leaves it.
+    Unlike `from_degrees`, this does not correct rounding errors at the poles.
     """
     phi, theta = math.radians(latitude), math.radians(longitude)
     flat = math.cos(phi)
@@ -42,22 +42,19 @@ def spot(longitude: float, latitude: float) -> Vector:
 
 
 def dot(a: Vector, b: Vector) -> float:
-    """Return the scalar product."""
     return a[0] * b[0] + a[1] * b[1] + a[2] * b[2]
 
 
 def cross(a: Vector, b: Vector) -> Vector:
-    """Return the vector product."""
     return (a[1] * b[2] - a[2] * b[1], a[2] * b[0] - a[0] * b[2], a[0] * b[1] - a[1] * b[0])
 
 
 def length(a: Vector) -> float:
-    """Return the length of a vector."""
     return math.sqrt(a[0] * a[0] + a[1] * a[1] + a[2] * a[2])
 
 
 def unit(a: Vector) -> Vector:
-    """Scale a vector that is not zero to length 1."""
+    """Normalize a nonzero vector."""
     size = length(a)
     return (a[0] / size, a[1] / size, a[2] / size)
 
@@ -73,12 +70,12 @@ def opposite(a: Vector) -> Vector:
 
 
 def angle(a: Vector, b: Vector) -> float:
-    """Return the angle between two points, exact for small and large ones."""
+    """Return the angle between two points, accurately for both small and large angles."""
     return math.atan2(length(cross(a, b)), dot(a, b))
 
 
 def middle(a: Vector, b: Vector) -> Vector:
-    """Return the point half-way along an arc."""
+    """Return the midpoint of an arc."""
     return unit(blend(a, 1, b, 1))
 
 
@@ -103,16 +100,16 @@ def nearest_on_arc(p: Vector, a: Vector, b: Vector) -> Vector:
 
 
 def distance_to_line(p: Vector, edges: Iterable[tuple[Vector, Vector]]) -> float:
-    """Return the angle between a point and the nearest point of several arcs.
+    """Return the angle from a point to the nearest point of several arcs.
 
-    It is measured as that between two points, so that its last digits are MongoDB's.
+    The result is computed as an angle between two points, so that its rounding matches MongoDB's.
     """
     a, b = min(edges, key=lambda edge: distance_to_arc(p, *edge))
     return angle(nearest_on_arc(p, a, b), p)
 
 
 def crossing(a: Vector, b: Vector, c: Vector, d: Vector) -> Vector | None:
-    """Return the point where two arcs cross, None if they do not (or lie on one circle)."""
+    """Return the point where two arcs cross, or None if they do not or are collinear."""
     first, second = cross(a, b), cross(c, d)
     side_c, side_d = dot(first, c), dot(first, d)
     if (side_c >= 0) == (side_d >= 0):
@@ -124,12 +121,12 @@ def crossing(a: Vector, b: Vector, c: Vector, d: Vector) -> Vector | None:
     if length(point) < _TINY:
         return None
     point = unit(point)
-    # Both lines cross at two antipodal points; it has to be the one on the arc a–b.
+    # The great circles cross at two antipodal points; only one can lie on the arc from a to b.
     return point if dot(point, blend(a, 1, b, 1)) > 0 else None
 
 
 def arcs_touch(a: Vector, b: Vector, c: Vector, d: Vector) -> bool:
-    """Tell whether two arcs have a point in common."""
+    """Return whether two arcs have a point in common."""
     if crossing(a, b, c, d) is not None:
         return True
     return (
@@ -141,14 +138,14 @@ def arcs_touch(a: Vector, b: Vector, c: Vector, d: Vector) -> bool:
 
 
 def arc_heights(a: Vector, b: Vector) -> tuple[float, float]:
-    """Return the least and greatest `z` on an arc, which may bulge beyond its ends."""
+    """Return the minimum and maximum `z` on an arc, which may lie between its endpoints."""
     low, high = min(a[2], b[2]), max(a[2], b[2])
     normal = cross(a, b)
     size = length(normal)
     if size < _TINY:
         return low, high
     top = math.sqrt(max(0.0, 1 - (normal[2] / size) ** 2))
-    # The circle's highest and lowest points lie on the arc if its direction in z turns there.
+    # The arc contains an extremum of its great circle if the slope in z changes sign.
     rise_a, rise_b = cross(normal, a)[2], cross(normal, b)[2]
     if rise_a > 0 > rise_b:
         high = top

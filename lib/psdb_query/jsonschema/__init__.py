@@ -1,4 +1,4 @@
-"""`$jsonSchema`: MongoDB's dialect of JSON Schema draft 4, compiled to rules.
+"""`$jsonSchema`: a validator for MongoDB's dialect of JSON Schema draft 4.
 
-`schema.parse_schema` gives a `Schema` that validates values and explains what they break.
+`schema.parse_schema` returns a `Schema`, which validates values and explains its failures.
 """

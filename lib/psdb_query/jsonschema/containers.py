@@ -1,4 +1,4 @@
-"""Keywords on objects and arrays."""
+"""The `$jsonSchema` keywords for objects, arrays and combinations of schemas."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _nested(value: Any, keyword: str, name: str, parse: Parse) -> Schema:
 
 
 def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
-    """Compile `properties`: schemas of the fields that are there."""
+    """Compile `properties`, whose schemas apply only to fields that are present."""
     schemas = {
         name: _nested(value, keyword, name, parse)
         for name, value in operands.document(spec, keyword).items()
@@ -55,7 +55,6 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
 
 
 def required_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `required`."""
     names = operands.strings(spec[keyword], keyword)
 
     def check(value: Any) -> bool:
@@ -99,7 +98,7 @@ def _finder(pattern: str) -> Callable[[str], bool]:
 
 
 class _Patterns:
-    """`patternProperties` and who is left for `additionalProperties`."""
+    """Classifies field names for `patternProperties` and `additionalProperties`."""
 
     def __init__(self, spec: Document, parse: Parse) -> None:
         self.named = frozenset(spec.get("properties", ()))
@@ -126,7 +125,7 @@ class _Patterns:
 
 
 def pattern_properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
-    """Compile `patternProperties`: schemas of fields by a pattern of their names."""
+    """Compile `patternProperties`, whose schemas apply to fields with matching names."""
     patterns = _Patterns(spec, parse)
 
     def check(value: Any) -> bool:
@@ -149,7 +148,7 @@ def pattern_properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
 
 
 def additional_properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule | None:
-    """Compile `additionalProperties`: false, or a schema for what is not named."""
+    """Compile `additionalProperties`: false, or a schema for all other fields."""
     operand = spec[keyword]
     if operand.__class__ not in (bool, dict):
         operands.mismatch(keyword, "must be an object or a boolean")
@@ -189,7 +188,7 @@ def additional_properties_rule(spec: Document, keyword: str, parse: Parse) -> Ru
 
 
 def dependencies_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
-    """Compile `dependencies`: what must hold if a field is there."""
+    """Compile `dependencies`, whose requirements apply if a given field is present."""
     needs: list[tuple[str, list[str] | Schema]] = []
     for name, value in operands.document(spec, keyword).items():
         if value.__class__ is dict:
@@ -242,7 +241,7 @@ def _dependency_names(name: str, value: list[Any]) -> list[str]:
     return list(value)
 
 
-# Arrays.
+# Arrays
 
 
 def item_count_rule(spec: Document, keyword: str) -> Rule:
@@ -286,7 +285,7 @@ def unique_rule(spec: Document, keyword: str) -> Rule | None:
 
 
 def items_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
-    """Compile `items`: one schema for all elements, or one for each of the first."""
+    """Compile `items`: one schema for all elements, or a list of schemas by position."""
     operand = spec[keyword]
     if operand.__class__ is list:
         return _tuple_rule(operand, keyword, parse)
@@ -352,7 +351,7 @@ def _tuple_rule(operand: list[Any], keyword: str, parse: Parse) -> Rule:
 
 
 def additional_items_rule(spec: Document, keyword: str, parse: Parse) -> Rule | None:
-    """Compile `additionalItems`, which speaks of elements behind an array of `items`."""
+    """Compile `additionalItems`, which applies to elements beyond the list in `items`."""
     operand = spec[keyword]
     if operand.__class__ not in (bool, dict):
         operands.mismatch(
@@ -378,7 +377,7 @@ def additional_items_rule(spec: Document, keyword: str, parse: Parse) -> Rule | 
     return Rule(keyword, lambda value: value.__class__ is not list or len(value) <= start, explain)
 
 
-# Combinations of schemas.
+# Combinations of schemas
 
 
 def combination_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
@@ -408,7 +407,6 @@ def combination_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
 
 
 def not_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
-    """Compile `not`."""
     if spec[keyword].__class__ is not dict:
         operands.mismatch(
             keyword, f"must be an object, but found an element of type {type_name(spec[keyword])}"

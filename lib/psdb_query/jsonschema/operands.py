@@ -1,4 +1,4 @@
-"""Operands of the keywords, read and checked with MongoDB's errors."""
+"""Parsing and validation of the operands of `$jsonSchema` keywords, with MongoDB's errors."""
 
 from __future__ import annotations
 
@@ -13,24 +13,22 @@ from psdb_query.filters.predicates import NUMBERS
 
 
 def mismatch(keyword: str, rest: str) -> NoReturn:
-    """Refuse an operand of the wrong type (14)."""
+    """Raise TypeMismatch (14) for an operand of the wrong type."""
     raise MongoError(Code.TYPE_MISMATCH, f"$jsonSchema keyword '{keyword}' {rest}")
 
 
 def invalid(keyword: str, rest: str) -> NoReturn:
-    """Refuse an operand of the right type (9)."""
+    """Raise FailedToParse (9) for an operand with an invalid value."""
     raise MongoError(Code.FAILED_TO_PARSE, f"$jsonSchema keyword '{keyword}' {rest}")
 
 
 def number(spec: Document, keyword: str) -> Any:
-    """Read a number."""
     if spec[keyword].__class__ not in NUMBERS:
         mismatch(keyword, "must be a number")
     return spec[keyword]
 
 
 def boolean(spec: Document, keyword: str) -> bool:
-    """Read a boolean."""
     value = spec[keyword]
     if value.__class__ is not bool:
         mismatch(keyword, "must be a boolean")
@@ -38,7 +36,6 @@ def boolean(spec: Document, keyword: str) -> bool:
 
 
 def string(spec: Document, keyword: str) -> str:
-    """Read a string."""
     value = spec[keyword]
     if value.__class__ is not str:
         mismatch(keyword, "must be a string")
@@ -46,7 +43,6 @@ def string(spec: Document, keyword: str) -> str:
 
 
 def document(spec: Document, keyword: str) -> Document:
-    """Read an object."""
     value = spec[keyword]
     if value.__class__ is not dict:
         mismatch(keyword, "must be an object")
@@ -55,12 +51,12 @@ def document(spec: Document, keyword: str) -> Document:
 
 
 def count(spec: Document, keyword: str) -> int:
-    """Read a whole number that is not negative."""
+    """Parse a non-negative integer."""
     return parse_non_negative_long(keyword, spec[keyword])
 
 
 def strings(value: Any, keyword: str) -> list[str]:
-    """Read a non-empty array of distinct strings."""
+    """Parse a non-empty array of distinct strings."""
     if value.__class__ is not list:
         mismatch(keyword, f"must be an array, but found an element of type {type_name(value)}")
     if not value:
@@ -77,7 +73,7 @@ def strings(value: Any, keyword: str) -> list[str]:
 
 
 def schemas(spec: Document, keyword: str) -> list[Document]:
-    """Read a non-empty array of objects."""
+    """Parse a non-empty array of objects."""
     value = spec[keyword]
     if value.__class__ is not list:
         mismatch(keyword, "must be an array")
@@ -94,7 +90,7 @@ def schemas(spec: Document, keyword: str) -> list[Document]:
 
 
 def unordered_key(value: Any) -> bytes:
-    """Return a key that is equal for values that differ in the order of fields only."""
+    """Return an equality key that ignores the order of fields."""
     return order.key(_sorted(value))
 
 

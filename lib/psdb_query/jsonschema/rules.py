@@ -1,4 +1,4 @@
-"""What a schema is made of once it is parsed: rules that hold or explain why not."""
+"""The compiled form of a `$jsonSchema`: rules that validate a value and explain a failure."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ Explain: TypeAlias = Callable[[Any], Document]
 
 
 class Rule(Struct, frozen=True):
-    """One keyword of a schema.
+    """One compiled keyword of a schema.
 
-    Args:
-        name: The keyword, as `operatorName` shows it.
-        check: Tells whether a value keeps the rule (values of other types keep it).
-        explain: Describes, for a value that breaks it, what is wrong, without `operatorName`.
-        applies: Type codes that the rule speaks of; empty for every type.
-        mismatch: Describes a value of another type where the schema states one of `applies`.
-
+    Attributes:
+        name: The keyword, reported as `operatorName`.
+        check: Returns whether a value is valid. Values of inapplicable types are valid.
+        explain: Returns the error details for an invalid value, without `operatorName`.
+        applies: The type codes to which the rule applies, or an empty tuple for all types.
+        mismatch: Returns the error details for a value of another type, for use when the schema
+            declares one of the types in `applies`.
     """
 
     name: str
@@ -34,12 +34,12 @@ class Rule(Struct, frozen=True):
     mismatch: Explain | None = None
 
     def details(self, value: Any) -> Document:
-        """Return the error details of a value that breaks the rule."""
+        """Return the error details for an invalid value."""
         return {"operatorName": self.name, **self.explain(value)}
 
 
 class Schema(Struct, frozen=True):
-    """A compiled schema: all its rules must hold."""
+    """A compiled schema. A value is valid if it satisfies all rules."""
 
     rules: tuple[Rule, ...]
     title: str | None = None
@@ -48,14 +48,13 @@ class Schema(Struct, frozen=True):
     """The first type code of `type` or `bsonType`."""
 
     def validates(self, value: Any) -> bool:
-        """Tell whether a value keeps all rules."""
         for rule in self.rules:  # noqa: SIM110 -- a generator would cost a frame
             if not rule.check(value):
                 return False
         return True
 
     def broken(self, value: Any) -> list[Document]:
-        """Return the details of each rule that a value breaks."""
+        """Return the error details of each rule that a value violates."""
         out = []
         for rule in self.rules:
             if not rule.check(value):
@@ -66,13 +65,13 @@ class Schema(Struct, frozen=True):
         return out
 
     def _mismatched(self, rule: Rule, value: Any) -> bool:
-        """Tell that a rule on the stated type met a value of another one."""
+        """Return whether a rule for the declared type received a value of another type."""
         if rule.mismatch is None or self.stated not in rule.applies:
             return False
         return type_code(value) not in rule.applies
 
     def labels(self) -> Document:
-        """Return title and description, where there are any."""
+        """Return the title and description, if present."""
         out: Document = {}
         if self.title is not None:
             out["title"] = self.title
@@ -81,7 +80,7 @@ class Schema(Struct, frozen=True):
         return out
 
     def explain(self, document: Document) -> Document:
-        """Return the `details` of `errInfo` for a document that breaks the schema."""
+        """Return the `details` of `errInfo` for a document that violates the schema."""
         return {
             "operatorName": "$jsonSchema",
             **self.labels(),
@@ -97,9 +96,9 @@ def simple(
     applies: tuple[int, ...] = (),
     expected: tuple[str, ...] = (),
 ) -> Rule:
-    """Make a rule whose failure is told by a sentence and the value.
+    """Build a rule whose error details are a fixed reason and the offending value.
 
-    `expected` names the types that are told of where a value has another one.
+    `expected` lists the type names to report if the value has a different type.
     """
 
     def explain(value: Any) -> Document:

@@ -1,4 +1,4 @@
-"""Keywords on types, numbers, strings and single values."""
+"""The `$jsonSchema` keywords for types, numbers, strings, enumerations and encryption."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _JSON_TYPES: Final[dict[str, tuple[int, ...]]] = {
     "object": (3,),
     "string": (2,),
 }
-"""Types as JSON Schema names them, for the keyword `type`."""
+"""The JSON Schema type names, for the keyword `type`."""
 
 _BSON_TYPES: Final[dict[str, tuple[int, ...]]] = {
     **{name: (code,) for name, code in TYPE_CODES.items()},
@@ -38,7 +38,7 @@ _NUMBER_NAMES: Final = ("decimal", "double", "int", "long")
 
 
 def stated_type(spec: Document) -> int | None:
-    """Return the first type code that a schema states, if it states one."""
+    """Return the first type code that a schema declares, or None."""
     for keyword in ("type", "bsonType"):
         if keyword in spec:
             names = spec[keyword]
@@ -83,7 +83,7 @@ def _type_codes(keyword: str, name: str) -> tuple[int, ...]:
 
 
 def limit_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `minimum` or `maximum` with its `exclusive…`."""
+    """Compile `minimum` or `maximum`, together with its `exclusive` flag."""
     limit = operands.number(spec, keyword)
     exclusive_name = "exclusive" + keyword.capitalize()
     exclusive = exclusive_name in spec and operands.boolean(spec, exclusive_name)
@@ -104,7 +104,7 @@ def limit_rule(spec: Document, keyword: str) -> Rule:
 
 
 def exclusive_check(spec: Document, keyword: str) -> None:
-    """Refuse `exclusiveMinimum` without `minimum` (and the like)."""
+    """Reject `exclusiveMinimum` without `minimum`, or `exclusiveMaximum` without `maximum`."""
     operands.boolean(spec, keyword)
     partner = "minimum" if keyword == "exclusiveMinimum" else "maximum"
     if partner not in spec:
@@ -130,7 +130,7 @@ def multiple_rule(spec: Document, keyword: str) -> Rule:
 
 
 def _fraction(value: Any) -> Fraction | None:
-    """Return the exact value of a number; a double counts with its first 15 digits."""
+    """Return a finite number as a fraction, rounding a double to 15 significant digits."""
     if is_nan(value):
         return None
     if value.__class__ is Decimal128:
@@ -156,7 +156,6 @@ def length_rule(spec: Document, keyword: str) -> Rule:
 
 
 def pattern_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `pattern`."""
     from psdb_query.regex.engine import compile_regex
 
     found = compile_regex(operands.string(spec, keyword)).test
@@ -170,7 +169,7 @@ def pattern_rule(spec: Document, keyword: str) -> Rule:
 
 
 def enum_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `enum`: equality with one of the values, fields of objects in any order."""
+    """Compile `enum`. Objects are compared regardless of field order."""
     values = spec[keyword]
     if values.__class__ is not list:
         operands.mismatch(
@@ -190,11 +189,11 @@ def enum_rule(spec: Document, keyword: str) -> Rule:
 
 _ENCRYPTED_SUBTYPE: Final = 6
 _ORIGINAL_TYPE_BYTE: Final = 17
-"""Where an encrypted value says what type it had: after the algorithm and the key's UUID."""
+"""The offset of the original type in an encrypted value, after the algorithm and the key UUID."""
 
 
 def encrypt_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `encrypt`: binary data that a driver encrypted, of certain types if so told."""
+    """Compile `encrypt`, which requires an encrypted value, optionally of given original types."""
     options = operands.document(spec, keyword)
     for name in options:
         if name not in ("algorithm", "bsonType", "keyId"):

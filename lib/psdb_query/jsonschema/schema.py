@@ -1,4 +1,4 @@
-"""The table of `$jsonSchema` keywords and the parser over it."""
+"""The `$jsonSchema` parser and its table of keywords."""
 
 from __future__ import annotations
 
@@ -108,14 +108,16 @@ _ORDER: Final = (
     "type",
     "bsonType",
 )
-"""The order in which failures are reported, whatever the order of the schema's fields."""
+"""The order in which failures are reported, regardless of the order of the schema's keywords."""
 
 
 def parse_schema(spec: Document) -> Schema:
     """Parse a schema.
 
-    Raises MongoError: 9 for an unknown or unsupported keyword or an invalid operand, 14 for an
-    operand of the wrong type, 2 for an unknown type name.
+    Raises:
+        MongoError: FailedToParse (9) for an unknown or unsupported keyword or an invalid operand,
+            TypeMismatch (14) for an operand of the wrong type, and BadValue (2) for an unknown type
+            name.
     """
     return _parse(spec, 0)
 

@@ -1,4 +1,4 @@
-"""Projections taken apart: `parse` reads a specification into a tree, `execute` compiles it.
+"""Projection internals: the parser (`parse`), its syntax tree (`tree`) and execution (`execute`).
 
-`psdb_query.projection` is what the rest of PSDB uses.
+Other code uses `psdb_query.projection`.
 """

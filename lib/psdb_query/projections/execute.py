@@ -1,9 +1,11 @@
-"""Parsed projections compiled to closures.
+"""Compilation of a parsed projection to closures.
 
-A projection works in three steps, as MongoDB's does, which settles the order of fields in the
-result: fields are kept or dropped in the order of the *document*; computed fields are then set
-in the order of the *specification* (in place where the field is there, else at the end);
-`$slice` and the positional operator last cut the arrays of what came out.
+As in MongoDB, a projection runs in three steps, which determine the field order of the result:
+
+1. Fields are kept or dropped, in the order of the document.
+2. Computed fields are set, in the order of the specification. An existing field keeps its position
+   and a new one is appended.
+3. `$slice` and the positional operator trim the arrays of the result.
 """
 
 from __future__ import annotations
@@ -19,13 +21,13 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.projections import tree
 
 Reshape: TypeAlias = Callable[[Document], Document]
-"""Keep and drop fields of a document."""
+"""Step 1: keeps and drops the fields of a document."""
 Setter: TypeAlias = Callable[[Document, Document, Env], None]
-"""`(root document, output to change, env)`: set the computed fields."""
+"""Step 2: `(root document, output, env)` sets the computed fields of the output in place."""
 Cut: TypeAlias = Callable[[Document, Document, Env], Document]
-"""`(root document, output, env) -> output`: a last step over an array."""
+"""Step 3: `(root document, output, env)` returns the output with one array trimmed."""
 Locate: TypeAlias = Callable[[Document, Env], "str | None"]
-"""Tell the index through which the filter matched a document."""
+"""Returns the array index at which the filter matched a document."""
 Apply: TypeAlias = Callable[[Document, Env], Document]
 
 _COMPUTED: Final = (tree.Compute, tree.ElemMatch)
@@ -36,7 +38,7 @@ class _Compiler(Struct, frozen=True):
     kind: tree.Kind
     ctx: CompileContext
 
-    # Step one: which fields of the document stay.
+    # Step 1: keep and drop fields.
 
     def reshape(self, fields: tree.Fields) -> Reshape:
         nested = {
@@ -51,10 +53,10 @@ class _Compiler(Struct, frozen=True):
         return _exclude(dropped, nested)
 
     def reshape_value(self, fields: tree.Fields) -> Callable[[Any], Any]:
-        """Reshape a value: a document, each document of an array, or something else."""
+        """Compile step 1 for a nested value, which may be a document, an array or a scalar."""
         inner = self.reshape(fields)
         including = self.kind == "inclusion"
-        # Where fields are to be set in each element, those that went leave a place behind.
+        # Step 2 sets computed fields in every element, so dropped elements keep a placeholder.
         placeholders = including and has_computed(fields)
 
         def reshape(value: Any) -> Any:
@@ -70,7 +72,7 @@ class _Compiler(Struct, frozen=True):
 
         return reshape
 
-    # Step two: computed fields.
+    # Step 2: set computed fields.
 
     def setter(self, fields: tree.Fields) -> Setter | None:
         steps: list[Setter] = []
@@ -150,7 +152,7 @@ def _exclude(dropped: frozenset[str], nested: dict[str, Callable[[Any], Any]]) -
 
 
 def has_computed(fields: tree.Fields) -> bool:
-    """Tell whether a computed field stands anywhere beneath."""
+    """Return whether the subtree contains a computed field."""
     return any(
         has_computed(child) if isinstance(child, tree.Fields) else isinstance(child, _COMPUTED)
         for child in fields.children.values()
@@ -169,7 +171,7 @@ def _set_computed(name: str, evaluate: Callable[[Document, Env], Any]) -> Setter
 
 
 def _set_nested(name: str, inner: Setter) -> Setter:
-    """Set fields beneath a field: in a document, in each element, or in a new document."""
+    """Set nested fields in a subdocument, in each element of an array, or in a new document."""
 
     def set_value(root: Document, value: Any, env: Env) -> Any:
         if value.__class__ is list:
@@ -184,7 +186,7 @@ def _set_nested(name: str, inner: Setter) -> Setter:
     return set_field
 
 
-# Step three: arrays cut.
+# Step 3: trim arrays.
 
 
 def _cuts(fields: tree.Fields, prefix: tuple[str, ...], locate: Locate | None) -> list[Cut]:
@@ -221,7 +223,7 @@ def _slice_cut(path: tuple[str, ...], leaf: tree.Slice) -> Cut:
 
 
 def slice_array(array: list[Any], skip: int | None, limit: int) -> list[Any]:
-    """Return the part of an array that `find`'s `$slice` keeps."""
+    """Apply the `$slice` projection operator of `find`."""
     if skip is None:
         return array[:limit] if limit >= 0 else array[limit:]
     start = max(0, len(array) + skip) if skip < 0 else skip
@@ -229,7 +231,7 @@ def slice_array(array: list[Any], skip: int | None, limit: int) -> list[Any]:
 
 
 def _positional_cut(path: tuple[str, ...], locate: Locate) -> Cut:
-    """Cut the first array on the path to the element through which the filter matched."""
+    """Reduce the first array on the path to the element that matched the filter."""
 
     def cut(root: Document, document: Document, at: int, env: Env) -> Document:
         name = path[at]
@@ -254,7 +256,6 @@ def _element(array: list[Any], position: str | None) -> Any:
 
 
 def compile_parsed(parsed: tree.Parsed, ctx: CompileContext, locate: Locate | None) -> Apply:
-    """Compile a projection to `(document, env) -> new document`."""
     compiler = _Compiler(parsed.kind, ctx)
     reshape = compiler.reshape(parsed.root)
     setter = compiler.setter(parsed.root)

@@ -1,7 +1,7 @@
-"""A projection document parsed into the tree of `psdb_query.projections.tree`.
+"""The projection parser, which builds the syntax tree of `psdb_query.projections.tree`.
 
-One parser serves `find` (with `$slice`, `$elemMatch`, positional `$`), `$project` and
-`$addFields`; `Policy` says what is allowed. Errors and their codes are MongoDB's.
+One parser handles `find`, `$project` and `$addFields`. Only `find` allows `$slice`, `$elemMatch`
+and the positional operator `$`. The errors and their codes are MongoDB's.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from psdb_query.expressions.core import Expr, compile_expression, find_operator,
 from psdb_query.projections import tree
 
 _FLAGS: Final = frozenset({Decimal128, Int64, bool, float, int})
-"""Types whose truth includes or excludes a field."""
+"""The types whose truth value includes or excludes a field."""
 _NUMBERS: Final = _FLAGS - {bool}
 
 _MIDDLE: Final = (
@@ -37,7 +37,7 @@ Parts: TypeAlias = tuple[str, ...]
 
 @dataclass(slots=True)
 class _Parser:
-    """The state of one parse: what was seen so far decides what may follow."""
+    """The parser's state. The fields seen so far determine which may follow."""
 
     ctx: CompileContext
     find: bool
@@ -68,7 +68,7 @@ class _Parser:
         return tree.Parsed(self.root, kind, frozenset(self.meta))
 
     def ambiguous_kind(self) -> tree.Kind:
-        """Decide for a projection of nothing but `_id`, `$slice`, `$elemMatch` and `$meta`."""
+        """Choose the kind of a projection with only `_id`, `$slice`, `$elemMatch` or `$meta`."""
         if self.slice:
             return "inclusion" if self.id_kept else "exclusion"
         if self.elem_match:
@@ -158,7 +158,7 @@ class _Parser:
                 return
             if not _is_field_path(first):
                 if self.kind == "addition":
-                    find_operator(first)  # raises
+                    find_operator(first)  # raises the unknown operator error
                 raise MongoError(31325, f"Unknown expression {first}")
         inner = inner_fields(parent, parts)
         if inner is None:
@@ -170,7 +170,7 @@ class _Parser:
     def operator(
         self, name: str, parts: Parts, operator: str, value: Document, parent: tree.Fields
     ) -> bool:
-        """Read `{$operator: …}`; False when it is no operator at all."""
+        """Parse `{$operator: ...}`. Return False if the name is not an operator."""
         if operator == "$slice" and self.find:
             self.find_slice(parts, value, parent)
             return True
@@ -198,12 +198,12 @@ class _Parser:
         self.note_meta(expression, value)
 
     def note_meta(self, expression: Expr, value: Any) -> None:
-        """Remember what metadata an expression reads."""
+        """Record the metadata that an expression reads."""
         if "META" in expression.variables:
             self.meta.extend(_meta_names(value))
 
     def find_slice(self, parts: Parts, value: Document, parent: tree.Fields) -> None:
-        """Read `$slice` in `find`'s form or else in the expression's."""
+        """Parse `$slice` as a `find` projection operator or, failing that, as an expression."""
         try:
             leaf = _parse_slice(value["$slice"])
             add_at(parent, parts, leaf)
@@ -251,12 +251,12 @@ class _Parser:
 def parse_projection(
     spec: Document, ctx: CompileContext, *, find: bool, has_filter: bool
 ) -> tree.Parsed:
-    """Parse a projection of `find` or of `$project`."""
+    """Parse the projection of `find` or `$project`."""
     return _Parser(ctx, find, has_filter).parse(spec)
 
 
 def parse_additions(spec: Document, ctx: CompileContext) -> tree.Parsed:
-    """Parse the operand of `$addFields` (which is `$set`)."""
+    """Parse the specification of `$addFields` or `$set`."""
     _check_additions(spec)
     return _Parser(ctx, find=False, has_filter=False, kind="addition").parse(spec)
 
@@ -288,7 +288,7 @@ def _is_field_path(name: str) -> bool:
 
 
 def add_at(parent: tree.Fields, parts: Parts, leaf: tree.Fields | tree.Leaf) -> None:
-    """Put an instruction at a path; 31249 or 31250 when another one is in the way."""
+    """Insert a node at a path. Raises error 31249 or 31250 for a path collision."""
     for index, part in enumerate(parts[:-1]):
         child = parent.children.setdefault(part, tree.Fields())
         if not isinstance(child, tree.Fields):
@@ -302,7 +302,7 @@ def add_at(parent: tree.Fields, parts: Parts, leaf: tree.Fields | tree.Leaf) -> 
 
 
 def inner_fields(parent: tree.Fields, parts: Parts) -> tree.Fields | None:
-    """Return the fields that are already there at a path."""
+    """Return the existing interior node at a path, or None."""
     for part in parts:
         child = parent.children.get(part)
         if not isinstance(child, tree.Fields):
@@ -312,7 +312,7 @@ def inner_fields(parent: tree.Fields, parts: Parts) -> tree.Fields | None:
 
 
 def _to_int32(value: Any) -> int:
-    """Convert a number as MongoDB's `safeNumberInt` does: cut off and clamped, NaN is 0."""
+    """Convert like MongoDB's `safeNumberInt`: truncate, clamp, and map NaN to 0."""
     number = value.to_decimal() if value.__class__ is Decimal128 else value
     low, high = -(2**31), 2**31 - 1
     if value.__class__ is Decimal128 and number.is_nan():
@@ -342,7 +342,7 @@ def _parse_slice(value: Any) -> tree.Slice:
     return tree.Slice(_to_int32(skip), count)
 
 
-# `$addFields` has checks of its own.
+# Validation specific to `$addFields`
 
 
 def _check_additions(spec: Document) -> None:

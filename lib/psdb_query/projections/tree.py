@@ -1,4 +1,4 @@
-"""The parsed form of a projection: a tree of fields with an instruction at each leaf."""
+"""Syntax tree of a projection: nested field names with an action at each leaf."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
 
 Kind: TypeAlias = Literal["inclusion", "exclusion", "addition"]
-"""What happens to fields that the projection does not name: dropped, kept, kept."""
+"""Fields that the projection does not name are dropped by an inclusion and kept otherwise."""
 
 
 class Keep(Struct, frozen=True):
@@ -24,26 +24,26 @@ class Drop(Struct, frozen=True):
 
 
 class Compute(Struct, frozen=True):
-    """Set the field to an expression's value, or remove it where that is missing."""
+    """Set the field to the value of an expression, or remove it if the value is missing."""
 
     expression: Expr
 
 
 class Slice(Struct, frozen=True):
-    """Keep a part of the array: the first or last `limit`, or `limit` from `skip` on."""
+    """`$slice`: keep the first or last `limit` elements, or `limit` elements starting at `skip`."""
 
     skip: int | None
     limit: int
 
 
 class ElemMatch(Struct, frozen=True):
-    """Keep the first element that matches."""
+    """`$elemMatch`: keep the first matching element."""
 
     node: ElemMatchObject | ElemMatchValue
 
 
 class Positional(Struct, frozen=True):
-    """Keep the element through which the filter matched."""
+    """The positional operator `$`: keep the element that matched the filter."""
 
 
 Leaf: TypeAlias = Compute | Drop | ElemMatch | Keep | Positional | Slice
@@ -51,13 +51,13 @@ Leaf: TypeAlias = Compute | Drop | ElemMatch | Keep | Positional | Slice
 
 @dataclass(slots=True)
 class Fields:
-    """A document's fields in the order of the specification."""
+    """The fields of one nesting level, in the order of the specification."""
 
     children: dict[str, Fields | Leaf] = field(default_factory=dict)
 
 
 class Parsed(Struct, frozen=True):
-    """A parsed projection."""
+    """A parsed projection, with the names of the metadata that it reads."""
 
     root: Fields
     kind: Kind

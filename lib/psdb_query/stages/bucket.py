@@ -1,4 +1,4 @@
-"""`$bucket`: a `$group` by ranges between fixed boundaries, and a `$sort` of the buckets."""
+"""The `$bucket` stage, which expands to a `$group` on fixed ranges and a `$sort`."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _PLAIN: Final = {float, int, Int64}
 
 
 class BucketKey(GroupKey):
-    """The lower boundary of the range in which a value lies, by bisection.
+    """A group key that finds the lower boundary of a value's range by binary search.
 
-    Its specification is the `$switch` that MongoDB writes, so that explain and other members
-    read it as any other `$group`.
+    Its specification is the `$switch` that MongoDB generates, so that explain and other servers
+    treat the stage as an ordinary `$group`.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class BucketKey(GroupKey):
         self._numbers = list(boundaries) if plain else None
 
     def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
-        """Return the lower boundaries, or the default."""
+        """Return the lower boundary or the default bucket for each document."""
         values = self._values(batch, env)
         kinds = set(map(type, values))
         if self._numbers is not None and kinds <= _PLAIN and not may_hold_nan(values):
@@ -84,7 +84,7 @@ class BucketKey(GroupKey):
 
 
 def check_group_by(stage: str, code: int, value: Any, what: str) -> Any:
-    """Check that a `groupBy` is a path with `$` or an expression."""
+    """Check that `groupBy` is a `$`-prefixed path or an expression."""
     if type(value) is dict and next(iter(value), "").startswith("$"):
         return value
     if type(value) is str and value.startswith("$"):

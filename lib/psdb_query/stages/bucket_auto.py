@@ -1,4 +1,4 @@
-"""`$bucketAuto`: buckets of about equal size over the sorted values of an expression."""
+"""The `$bucketAuto` stage, which divides sorted values into buckets of about equal size."""
 
 from __future__ import annotations
 
@@ -24,15 +24,9 @@ _FIELDS: Final = ("buckets", "granularity", "groupBy", "output")
 
 
 class BucketAutoStage(Stage):
-    """Documents `{_id: {min, max}, …}`, at most `buckets` of them.
+    """Outputs at most `buckets` documents of the form `{_id: {min, max}, ...}`.
 
-    Args:
-        spec: The specification.
-        group_by: What documents are sorted by.
-        buckets: How many buckets there may be.
-        accumulators: Output field → accumulator.
-        rounder: What boundaries are rounded to, or None.
-
+    `rounder` rounds the boundaries to the `granularity` series, if one is specified.
     """
 
     name = "$bucketAuto"
@@ -59,7 +53,6 @@ class BucketAutoStage(Stage):
         self.reads = frozenset(paths)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Sort by the value, then cut."""
         entries = ExternalSort("$bucketAuto", run)
         total = 0
         try:
@@ -85,16 +78,14 @@ class BucketAutoStage(Stage):
         ]
 
     def modified(self) -> Modified:
-        """Nothing stays."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$bucketAuto": self.spec}
 
 
 class _Filler:
-    """Fills one bucket after the other from sorted values."""
+    """Fills consecutive buckets from values in sorted order."""
 
     def __init__(self, stage: BucketAutoStage, run: Run, total: int) -> None:
         self.stage = stage
@@ -109,7 +100,7 @@ class _Filler:
         self.boundary: Any = MISSING
 
     def add(self, value: Any, doc: Document) -> None:
-        """Put one document into the current bucket, or into the next."""
+        """Add a document to the current bucket, or start the next bucket with it."""
         if self.count and not self._belongs(value):
             self._close(value)
         if not self.count:
@@ -148,7 +139,7 @@ class _Filler:
         self.pending = []
 
     def _close(self, following: Any) -> None:
-        """End the bucket; `following` is the next value, MISSING if there is none."""
+        """Finish the current bucket. `following` is the next value, or MISSING at the end."""
         self._flush()
         rounder = self.stage.rounder
         if rounder is not None:
@@ -164,14 +155,13 @@ class _Filler:
         self.count = 0
 
     def finish(self) -> Batch:
-        """Return the buckets."""
         if self.count:
             self._close(MISSING)
         return self.done
 
 
 def _round_half_away(total: int, parts: int) -> int:
-    """Divide and round, halves up."""
+    """Divide and round to the nearest integer, with halves rounded up."""
     return (2 * total + parts) // (2 * parts)
 
 

@@ -1,7 +1,7 @@
-"""`$changeStream`: what a stream is asked for.
+"""The `$changeStream` stage: parsing and validation of change stream options.
 
-The server makes the events and runs the rest of the pipeline over them, batch by batch
-(`psdb_query.event_pipeline`); so this stage only says what is wanted, and never runs.
+This stage never runs. The server generates the events and passes them through the remaining stages
+with `psdb_query.event_pipeline`.
 """
 
 from __future__ import annotations
@@ -38,21 +38,21 @@ _ALLOWED: Final = frozenset({
     NAME, SPLIT, "$addFields", "$match", "$project", "$redact",
     "$replaceRoot", "$replaceWith", "$set", "$unset",
 })  # fmt: skip
-"""The stages that may stand in the pipeline of a change stream."""
+"""The stages that are allowed in a change stream pipeline."""
 _INTERNAL: Final = ("admin", "config", "local")
 
 
 class ChangeStream(Struct, frozen=True):
-    """What a stream is asked for.
+    """The options of a change stream.
 
     Attributes:
-        database, collection: What it is about; None: all databases, all collections.
+        database: The watched database, or None for all databases.
+        collection: The watched collection, or None for all collections.
         full_document: `default`, `updateLookup`, `whenAvailable` or `required`.
         before_change: `off`, `whenAvailable` or `required`.
-        expanded: Events of the catalog are shown too, and more fields.
-        after: The token that it goes on after, None for one that begins at a time.
-        start: The time that it begins at, as a number; None: now.
-
+        expanded: Whether to report DDL events and additional fields (`showExpandedEvents`).
+        after: The token to resume after, or None to start at a time.
+        start: The start timestamp as an integer, or None for the current time.
     """
 
     database: str | None
@@ -65,20 +65,18 @@ class ChangeStream(Struct, frozen=True):
 
     @property
     def needs_images(self) -> bool:
-        """Whether it shows what the log keeps of documents before their changes."""
+        """Whether events need the pre-images or post-images of documents."""
         return self.before_change != "off" or self.full_document in ("required", "whenAvailable")
 
     @property
     def scope(self) -> str:
-        """Name what it is about: `db.collection`, `db` or nothing."""
+        """The watched namespace: `db.collection`, `db`, or an empty string for the cluster."""
         if self.collection is not None:
             return f"{self.database}.{self.collection}"
         return self.database or ""
 
 
 class ChangeStreamStage(Stage):
-    """The first stage of a change stream's pipeline."""
-
     name = NAME
     closed = True
 
@@ -87,16 +85,14 @@ class ChangeStreamStage(Stage):
         self.wanted = wanted
 
     def modified(self) -> Modified:
-        """Make new documents."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {NAME: self.spec}
 
 
 def is_change_stream(pipeline: Any) -> bool:
-    """Tell whether a pipeline as it was given is that of a change stream."""
+    """Return whether an unparsed pipeline starts with `$changeStream`."""
     return (
         type(pipeline) is list
         and bool(pipeline)
@@ -106,9 +102,10 @@ def is_change_stream(pipeline: Any) -> bool:
 
 
 def check_stages(pipeline: Sequence[Any]) -> None:
-    """Raise 20 for a stage that needs more than one event to work on, 7182802 for a late split.
+    """Check that the stages are allowed in a change stream.
 
-    What is no stage at all is left to the compiler of pipelines.
+    Raises IllegalOperation (20) for a stage that does not work on single events, and error 7182802
+    if the split stage is not last. Malformed stages are left to the pipeline compiler.
     """
     for at, stage in enumerate(pipeline, 1):
         name = next(iter(stage), "") if type(stage) is dict else ""
@@ -150,7 +147,10 @@ def _parse(spec: Any, context: StageContext) -> list[Stage]:
 
 
 def _namespace(spec: Document, context: StageContext) -> tuple[str | None, str | None]:
-    """Return what the stream is about; 72 or 73 where it may not be opened."""
+    """Return the watched database and collection.
+
+    Raises InvalidOptions (72) or InvalidNamespace (73) if the namespace cannot be watched.
+    """
     db, collection = context.database, context.collection
     if spec.get("allChangesForCluster"):
         if db != "admin" or collection is not None:
@@ -174,7 +174,7 @@ def _namespace(spec: Document, context: StageContext) -> tuple[str | None, str |
 
 
 def _token(spec: Document) -> ResumeToken | None:
-    """Return the token that a stream is to go on after."""
+    """Return the resume token, if one is specified."""
     if "resumeAfter" in spec and "startAfter" in spec:
         raise MongoError(
             50865, f"Do not specify both 'resumeAfter' and 'startAfter' in a {NAME} stage"
@@ -197,7 +197,7 @@ def _token(spec: Document) -> ResumeToken | None:
 
 
 def refuse_level(level: str | None) -> None:
-    """Raise 72 for a read concern that a change stream does not have."""
+    """Raise InvalidOptions (72) for a read concern level that change streams do not support."""
     if level not in (None, "majority"):
         raise MongoError(
             Code.INVALID_OPTIONS,

@@ -1,8 +1,9 @@
-"""`$densify`: documents for the values that are missing in a sequence.
+"""The `$densify` stage, which generates documents for the gaps in a sequence of values.
 
-Values lie on a grid: from the first value of all (`full`), of the partition (`partition`) or
-from the lower bound, in steps. For each point of the grid that no document holds, one is made
-with the partition's fields and that value. Null and missing values pass through untouched.
+The expected values form a grid. It starts at the smallest value overall (`full`), at the smallest
+value of the partition (`partition`) or at the explicit lower bound, and advances by `step`. Each
+grid point without a document gets one that contains the partition fields and the value. Documents
+whose value is null or missing pass through unchanged.
 """
 
 from __future__ import annotations
@@ -31,18 +32,18 @@ from psdb_query.stages.time_units import check_unit
 from psdb_query.stages.unwind import set_at
 
 GENERATED_MAX: Final = 500_000
-"""How many documents one `$densify` may make (MongoDB's default)."""
+"""The maximum number of documents that one `$densify` generates (MongoDB's default)."""
 
 
 class Range(Struct, frozen=True):
-    """Step, its time unit (None for numbers), and bounds: `full`, `partition` or a pair."""
+    """The step, its time unit (None for numbers) and the bounds: `full`, `partition` or a pair."""
 
     step: Any
     unit: str | None
     bounds: Any
 
     def after(self, value: Any) -> Any:
-        """Return the value one step on."""
+        """Return the value plus one step."""
         if self.unit is None:
             return numeric.add(value, self.step)
         moved = date_arithmetic.add(int(value), self.unit, int(self.step), find_zone("UTC"))
@@ -50,7 +51,7 @@ class Range(Struct, frozen=True):
 
 
 class DensifyStage(Stage):
-    """The documents, sorted before, and those made between them."""
+    """Inserts generated documents into sorted input."""
 
     name = "$densify"
 
@@ -66,7 +67,6 @@ class DensifyStage(Stage):
         self.reads = frozenset([field, *partition])
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Fill the gaps as the documents pass."""
         filler = _Filler(self, self.collation)
         out: Batch = []
         async for batch in source:
@@ -91,25 +91,24 @@ class DensifyStage(Stage):
             yield out
 
     def modified(self) -> Modified:
-        """Add documents that have the field and the partition's fields only."""
         return Modified(everything=True)
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$densify": self.spec}
 
     def sort_stages(self, context: StageContext) -> list[Stage]:
-        """Return the sort that has to come before."""
+        """Return the implied sort that must precede this stage."""
         keys = {} if self.range.bounds == "full" else {".".join(p): 1 for p in self.partition}
         sorter = compile_sort({**keys, self.field: 1}, context.expressions)
         return [SortStage(sorter, implied=True)]
 
 
 class _Partition:
-    """One partition: the fields its documents share, and the last grid point reached.
+    """The shared fields of a partition and the last grid point that it has reached.
 
-    Values that are equal may look otherwise (2 and 2.0, or by a collation): what is made before a
-    document looks like that one, what is made behind the last like the first.
+    Equal values can differ in representation, such as 2 and 2.0 or strings under a collation. A
+    document generated before an input document copies that document's fields. A document generated
+    after the last input document copies the fields of the partition's first one.
     """
 
     __slots__ = ("fields", "last", "latest")
@@ -133,7 +132,7 @@ class _Filler:
         self.generated = 0
 
     def take(self, doc: Document) -> Iterator[Document]:
-        """Give what belongs before a document, and the document."""
+        """Yield the generated documents that precede a document, then the document itself."""
         value = paths.get(doc, self.stage.parts)
         if value is MISSING or value is None or value is UNDEFINED:
             yield doc
@@ -172,7 +171,7 @@ class _Filler:
             yield from self._advance(partition, end)
 
     def _start(self, partition: _Partition, first: Any, end: Any) -> Iterator[Document]:
-        """Generate from the grid's first point on."""
+        """Generate documents from the first grid point up to but excluding `end`."""
         if order.compare(first, end) >= 0:
             partition.last = first if order.equal(first, end) else partition.last
             return
@@ -181,7 +180,7 @@ class _Filler:
         yield from self._advance(partition, end)
 
     def _advance(self, partition: _Partition, end: Any) -> Iterator[Document]:
-        """Generate from after the last grid point up to `end`, which is not made itself."""
+        """Generate documents after the last grid point up to but excluding `end`."""
         following = self.range.after(partition.last)
         while order.compare(following, end) < 0:
             yield self._make(partition, following)
@@ -191,7 +190,7 @@ class _Filler:
             partition.last = following
 
     def finish(self) -> Iterator[Document]:
-        """Give what belongs behind the last documents."""
+        """Yield the generated documents that follow the last input document of each partition."""
         for partition in self.partitions.values():
             partition.latest = None
         if self.range.bounds == "partition":
@@ -245,7 +244,7 @@ class _Filler:
         return found
 
     def _fields_of(self, doc: Document) -> Document:
-        """Return the partition's fields as a document has them."""
+        """Extract the partition fields of a document."""
         fields: Document = {}
         for path in self.stage.partition:
             value = paths.get(doc, path)
@@ -254,7 +253,7 @@ class _Filler:
         return fields
 
     def _check_overwrite(self, fields: Document) -> None:
-        """Refuse to make a field beneath an array or a scalar of the partition's fields."""
+        """Reject a densified field that lies inside an array or scalar of the partition fields."""
         value: Any = fields
         for at, name in enumerate(self.stage.parts):
             value = value.get(name, MISSING)

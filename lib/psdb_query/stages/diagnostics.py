@@ -1,4 +1,7 @@
-"""Stages that tell of the server itself: their options; what they show is the server's answer."""
+"""Option parsing for diagnostic stages such as `$collStats` and `$currentOp`.
+
+The server produces their documents through `PipelinePorts.source`.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ Parser = Callable[[Any, StageContext], list[Stage]]
 
 
 def _given(spec: Document, *nullable: str) -> Document:
-    """Return a specification without the fields that are null, where that counts as absent."""
+    """Drop the `nullable` fields whose value is null, which counts as not specified."""
     return {
         name: value for name, value in spec.items() if value is not None or name not in nullable
     }
@@ -31,7 +34,7 @@ def _needs_object(name: str, spec: Any, code: int, message: str) -> Document:
     return spec
 
 
-# -- $collStats ------------------------------------------------------------------------------------
+# $collStats
 
 _COLL_STATS: Final = {
     "count": ("object",),
@@ -57,13 +60,13 @@ def _parse_coll_stats(spec: Any, context: StageContext) -> list[Stage]:
             Code.API_STRICT_ERROR,
             "only the 'count' option to $collStats is supported in API Version 1",
         )
-    for name, value in list(options.items()):  # the first that is wrong is told
+    for name, value in list(options.items()):  # in order, to report the first invalid option
         check_object("$collStats", {name: value}, _COLL_STATS)
         if name == "latencyStats":
             check_object("$collStats.latencyStats", value, {"histograms": _BOOL})
         elif name == "storageStats":
             options[name] = _given(value, "scale", "freeStorage")
-            # Of its further fields MongoDB takes any.
+            # MongoDB accepts unknown fields here.
             known = {field: item for field, item in options[name].items() if field in _STORAGE}
             check_object("$collStats.storageStats", known, _STORAGE)
         elif value and type(value) is dict:
@@ -71,14 +74,14 @@ def _parse_coll_stats(spec: Any, context: StageContext) -> list[Stage]:
     return [ServerStage("$collStats", options, context)]
 
 
-# -- $listSessions, $listLocalSessions -------------------------------------------------------------
+# $listSessions and $listLocalSessions
 
 _SESSIONS: Final = {"allUsers": _BOOL, "users": ("array",)}
 _USER: Final = {"db": ("string",), "user": ("string",)}
 
 
 def _sessions(name: str) -> Parser:
-    """Return the parser of a stage that lists the sessions of all or of some users."""
+    """Return the parser for a stage that lists the sessions of some or all users."""
 
     def parse(spec: Any, context: StageContext) -> list[Stage]:
         message = "{name} options must be specified in an object, but found: {type}"
@@ -109,7 +112,7 @@ def _parse_list_sessions(spec: Any, context: StageContext) -> list[Stage]:
     return stages
 
 
-# -- $currentOp, $planCacheStats, $querySettings ---------------------------------------------------
+# $currentOp, $planCacheStats and $querySettings
 
 _CURRENT_OP: Final = dict.fromkeys(
     (
@@ -162,11 +165,11 @@ def _parse_query_settings(spec: Any, context: StageContext) -> list[Stage]:
 
 
 LOCAL_ONLY: Final = frozenset({"$currentOp", "$listLocalSessions", "$planCacheStats"})
-"""Stages that tell of this moment, and take no other read concern than `local`."""
+"""Stages that report current in-memory state and support only read concern `local`."""
 
 
 def check_read_concern(pipeline: list[Any], level: str | None) -> None:
-    """Raise 72 for a pipeline that begins with such a stage and wants another read concern."""
+    """Raise InvalidOptions (72) if a `LOCAL_ONLY` stage is run with another read concern."""
     name = next(iter(pipeline[0]), "") if pipeline else ""
     if name in LOCAL_ONLY and level not in (None, "local"):
         raise MongoError(

@@ -1,4 +1,4 @@
-"""`$facet`: several pipelines over the same documents, in one pass."""
+"""The `$facet` stage, which runs several sub-pipelines over the same input in one pass."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 
 OUTPUT_BYTES_MAX: Final = 100 * 1024 * 1024
-"""What the arrays of a `$facet` may hold together (MongoDB's default)."""
+"""The limit on the total size of the output arrays (MongoDB's default)."""
 
 
 class FacetStage(Stage):
-    """One document with an array for each pipeline."""
+    """Outputs one document with an array of results for each sub-pipeline."""
 
     name = "$facet"
     closed = True
@@ -34,11 +34,9 @@ class FacetStage(Stage):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """What the pipelines read."""
         return tuple(pair for pipeline in self.pipelines.values() for pair in pipeline.foreign)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Feed every batch to all pipelines, then give the one document."""
         tee = _Tee(source)
         outputs = [_Output(pipeline, tee.branch(), run) for pipeline in self.pipelines.values()]
         failure: BaseException | None = None
@@ -55,25 +53,27 @@ class FacetStage(Stage):
         yield [{name: one.documents for name, one in zip(names, outputs, strict=True)}]
 
     def modified(self) -> Modified:
-        """Nothing stays."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage with its optimised pipelines."""
+        """Return the stage with its optimized sub-pipelines."""
         return {"$facet": {name: one.serialize() for name, one in self.pipelines.items()}}
 
     def wire(self) -> list[Document]:
-        """Return the stage with its pipelines as they were given."""
+        """Return the stage with its original sub-pipelines."""
         return [{"$facet": {name: list(one.spec) for name, one in self.pipelines.items()}}]
 
 
 _PARTS_COUNTED: Final = 100_000
-"""A batch of more parts is not looked at part by part: they may be shared many times over."""
+"""Above this many nested values, a batch's size is estimated from their number.
+
+Values can be shared many times, so measuring each occurrence could take very long.
+"""
 _PART_BYTES: Final = 10
 
 
 def _first(errors: BaseExceptionGroup[BaseException]) -> BaseException:
-    """Return the first error of a group, as it was raised."""
+    """Return the first leaf exception of a group."""
     found: BaseException = errors
     while isinstance(found, BaseExceptionGroup):
         found = found.exceptions[0]
@@ -90,7 +90,7 @@ def _check_size(size_bytes: int) -> None:
 
 
 class _Output:
-    """What one pipeline gives."""
+    """Collects the results of one sub-pipeline."""
 
     def __init__(self, pipeline: Pipeline, source: AsyncIterator[Batch], run: Run) -> None:
         self.documents: Batch = []
@@ -113,10 +113,10 @@ class _Output:
 
 
 class _Tee:
-    """Gives each branch every batch; the source is read once, by whoever is ahead.
+    """Reads the source once and delivers every batch to every branch.
 
-    A branch that is ahead waits until all others have taken the batch, so that at most one
-    batch is held; a branch that ends early (by a `$limit`) is waited for no longer.
+    The fastest branch reads the next batch once all others have taken the current one, so at most
+    one batch is buffered. A branch that ends early, as with `$limit`, no longer blocks the others.
     """
 
     def __init__(self, source: AsyncIterator[Batch]) -> None:
@@ -147,7 +147,7 @@ class _Tee:
             self._wake()
 
     async def _advance(self) -> None:
-        """Read the next batch if all have taken the last one, else wait for a change."""
+        """Read the next batch if all branches have taken the current one; otherwise wait."""
         if self._reading or any(other.batch is not None for other in self._branches):
             turn = self._turn
             await turn.wait()
@@ -171,7 +171,7 @@ class _Tee:
 
 
 class _Branch:
-    """A place for one batch."""
+    """A buffer for the one batch that a branch has not yet taken."""
 
     __slots__ = ("batch", "open")
 

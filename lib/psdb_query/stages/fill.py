@@ -1,4 +1,4 @@
-"""`$fill`: null and missing fields get a value, made of `$setWindowFields` and `$addFields`."""
+"""The `$fill` stage, which expands to `$setWindowFields` and `$addFields`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _METHODS: Final = {"linear": "$linearFill", "locf": "$locf"}
 
 
 def parse_spec(spec: Any) -> tuple[Document, Document]:
-    """Return what a `$fill` adds by windows, and what by expressions over the document."""
+    """Return the outputs of a `$fill` as window functions and as plain expressions."""
     if type(spec) is not dict:
         raise MongoError(
             Code.FAILED_TO_PARSE,

@@ -1,4 +1,4 @@
-"""Which collection a stage reads besides its own: `from` of `$lookup`, `coll` of `$unionWith`."""
+"""Parsing of foreign collection names: `from` of the lookup stages and `coll` of `$unionWith`."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ _ELSEWHERE: Final = (("config", "collections"), ("local", "oplog.rs"))
 
 
 def failed(message: str) -> MongoError:
-    """Return a FailedToParse error."""
+    """Return a FailedToParse (9) error."""
     return MongoError(Code.FAILED_TO_PARSE, message)
 
 
 def parse_from(value: Any, database: str, stage: str = "$lookup") -> tuple[str, str]:
-    """Return database and collection of a `from`, which may be MISSING."""
+    """Return the database and collection named by `from`, which is MISSING if it was omitted."""
     if type(value) is str:
         check_source(database, value, stage)
         return database, value
@@ -41,7 +41,7 @@ def parse_from(value: Any, database: str, stage: str = "$lookup") -> tuple[str, 
 
 
 def check_source(database: str, collection: str, stage: str) -> None:
-    """Refuse the name of a collection that none can have (73)."""
+    """Raise InvalidNamespace (73) for an invalid collection name."""
     message = None
     if not collection:
         message = f"invalid {stage} namespace: {database}"
@@ -56,7 +56,7 @@ def check_source(database: str, collection: str, stage: str) -> None:
 
 
 def check_own_source(stage: str, spec: Document) -> None:
-    """Check that a stage without a collection has a pipeline that makes its documents."""
+    """Check that a stage without a collection has a sub-pipeline that starts with `$documents`."""
     pipeline = spec.get("pipeline")
     if pipeline is None:
         raise failed("must specify 'pipeline' when 'from' is empty")

@@ -1,7 +1,8 @@
-"""`$rankFusion` and `$scoreFusion`: several searches of one collection, ordered as one.
+"""Hybrid search: `$rankFusion` and `$scoreFusion` combine several rankings of one collection.
 
-Both are made of other stages. Each search becomes a `$unionWith` that gives `{doc, part<n>}`; a
-`$group` by `_id` brings the parts of a document together, and their sum is its score.
+Both expand to other stages. Each input pipeline becomes a `$unionWith` that outputs `{doc,
+part<n>}`. A `$group` on `_id` collects each document's partial scores, which are then combined into
+its final score.
 """
 
 from __future__ import annotations
@@ -27,7 +28,15 @@ _OWN_DETAILS: Final = {"$ifNull": [{"$meta": "scoreDetails"}, []]}
 
 
 class Kind(Struct, frozen=True):
-    """One of the two stages: what a search needs one of, and the codes of what is wrong with it."""
+    """The properties that distinguish the two fusion stages.
+
+    Attributes:
+        ranking_stages: Each input pipeline must contain one of these stages.
+        empty_code: The error code for an empty input pipeline.
+        nested_code: The error code for a nested fusion stage.
+        modifying_code: The error code for a stage that modifies documents.
+        unranked_code: The error code for an input pipeline without a ranking stage.
+    """
 
     name: str
     needs: frozenset[str]
@@ -78,7 +87,7 @@ def _check_search(kind: Kind, search: Any) -> None:
 
 
 def _weights(kind: Kind, searches: Document, given: Document) -> dict[str, float]:
-    """Check the searches; return the weight of each, in the order of their names."""
+    """Validate the input pipelines and return their weights, sorted by name."""
     if not searches:
         raise MongoError(
             Code.BAD_VALUE, "A hybrid scoring stage should be run with at least one pipeline."
@@ -101,14 +110,13 @@ def _weights(kind: Kind, searches: Document, given: Document) -> dict[str, float
 
 
 class Part(Struct, frozen=True):
-    """One search as a part of the whole.
+    """One input pipeline and its contribution to the combined score.
 
-    Args:
-        stages: Give a wrapper with `doc` for each document that it finds.
-        score: Expression over such a wrapper.
-        details: Likewise.
-        absent: The details of a document that it does not find.
-
+    Attributes:
+        stages: Stages that output a wrapper with the field `doc` for each result.
+        score: The expression for the score, evaluated on the wrapper.
+        details: The expression for the score details, evaluated on the wrapper.
+        absent: The score details of a document that this pipeline does not return.
     """
 
     stages: list[Document]
@@ -120,7 +128,7 @@ class Part(Struct, frozen=True):
 def _fused(
     parts: list[Part], score: Any, details: Document | None, context: StageContext
 ) -> list[Stage]:
-    """Return the stages; `score` is an expression over the array `scores`, one for each part."""
+    """Build the expansion. `score` is an expression over `scores`, an array with one per input."""
     stages: list[Document] = [{"$match": {"_id": {"$in": []}}}]
     group: Document = {"_id": "$doc._id", "doc": {"$first": "$doc"}}
     scores, told = [], []
@@ -145,7 +153,7 @@ def _fused(
 
 
 def _ranked(name: str, search: list[Document], weight: float) -> Part:
-    # Sorts are stable: by a constant, documents keep their order.
+    # Sorts are stable, so sorting by a constant preserves the order of the documents.
     number = {"sortBy": {"same": 1}, "output": {"rank": {"$documentNumber": {}}}}
     return Part(
         [*search, {"$replaceWith": {"doc": "$$ROOT", "same": 0}}, {"$setWindowFields": number}],
@@ -183,7 +191,7 @@ def _scored(name: str, search: list[Document], weight: float, normalize: Documen
 
 
 def _combination(spec: Document, names: list[str]) -> tuple[Any, Document]:
-    """Return the expression of the whole score, and what the details tell of it."""
+    """Return the expression for the combined score and its description for the score details."""
     method = spec.get("method", "avg")
     told = {"method": chosen(_METHODS, method, "$scoreFusion.combination.method")}
     if (method == "expression") != ("expression" in spec):

@@ -1,4 +1,4 @@
-"""`$geoNear`: documents by their distance from a point."""
+"""The `$geoNear` stage, which returns documents in order of distance from a point."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _GONE: Final = {
     "start": (50856, "$geoNear no longer supports the 'start' argument."),
 }
 _LIMITS: Final = {"maxDistance": 7555702, "minDistance": 7555701}
-"""The limits, each with the code for what is no constant number."""
+"""The distance limits, each with the error code for a value that is not constant."""
 _NAMES: Final = {
     "distanceField": (16606, "$geoNear requires a 'distanceField' option as a String"),
     "includeLocs": (16607, "$geoNear requires that 'includeLocs' option is a String"),
@@ -54,12 +54,11 @@ _NAMES: Final = {
 
 
 class GeoNearStage(Stage):
-    """Documents with a geometry, nearest first, with their distances.
+    """Sorts the documents that have a geometry by distance and adds the distance to each.
 
     Attributes:
-        match: The filter of documents (`query`), or None.
-        key: The field named, or None for the only one with a geospatial index.
-
+        match: The `query` filter, or None.
+        key: The geometry field, or None to use the only field with a geospatial index.
     """
 
     name = "$geoNear"
@@ -78,7 +77,6 @@ class GeoNearStage(Stage):
         self.match: MatchStage | None = match_stage(query, context, near=True) if query else None
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Measure all documents, then give them in order."""
         if run.nearest_first is not None:
             async for batch in self._measured(source, run, _Measure(*run.nearest_first)):
                 yield batch
@@ -101,7 +99,7 @@ class GeoNearStage(Stage):
     async def _measured(
         self, source: AsyncIterator[Batch], run: Run, measure: _Measure
     ) -> AsyncIterator[Batch]:
-        """Give the distances of documents that come in their order."""
+        """Add distances to documents that the source has already filtered and sorted."""
         async for batch in source:
             await run.ports.checkpoint(len(batch))
             records = [record for doc in batch if (record := measure(doc)) is not None]
@@ -109,7 +107,7 @@ class GeoNearStage(Stage):
                 yield self._documents(records)
 
     def point(self, env: Env) -> NearPoint:
-        """Read the point and the limits, which may be variables."""
+        """Evaluate the query point and the distance limits, which may refer to variables."""
         near = self.near.evaluate({}, env)
         if type(near) not in (dict, list):
             raise MongoError(
@@ -151,16 +149,14 @@ class GeoNearStage(Stage):
         return result
 
     def modified(self) -> Modified:
-        """Set the distance and the location."""
         return written(self.spec["distanceField"], self.spec.get("includeLocs"))
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$geoNear": self.spec}
 
 
 class _Measure:
-    """Turns a document into a record by its nearest geometry, or None if it has none."""
+    """Builds a document's sort record from its nearest geometry; None if none is in range."""
 
     def __init__(self, key: str, near: NearPoint) -> None:
         self._nearest = nearest_in_document(key, near)
@@ -184,7 +180,7 @@ def _parse_geo_near(spec: Any, context: StageContext) -> list[Stage]:
     for name, value in spec.items():
         _check_option(name, value)
     if "distanceField" not in spec:
-        # A router merges the shards' documents by this field.
+        # The router needs a distance field to merge the shards' results.
         stage = GeoNearStage({**spec, "distanceField": _DISTANCE}, near, context)
         return [stage, *SHAPES["$unset"](_DISTANCE, context)]
     return [GeoNearStage(spec, near, context)]
@@ -222,7 +218,7 @@ def _check_key(value: Any) -> None:
         )
     if not value:
         raise MongoError(Code.BAD_VALUE, "$geoNear parameter 'key' cannot be the empty string")
-    if len(split_path(value)) >= NESTING_STORED_MAX:  # no stored document is as deep
+    if len(split_path(value)) >= NESTING_STORED_MAX:  # deeper than any stored document
         raise MongoError(5729100, "FieldPath is too long")
 
 

@@ -1,4 +1,4 @@
-"""Preferred-number series, to whose members `$bucketAuto` rounds its boundaries."""
+"""Preferred number series for the `granularity` option of `$bucketAuto`."""
 
 from __future__ import annotations
 
@@ -54,22 +54,22 @@ _SERIES: Final[dict[str, str]] = {
         "365 387 412 437 462 487 515 545 575 615 650 690 730 775 825 875 925 975"
     ),
 }
-"""One decade of each series, as whole numbers."""
+"""One decade of each series, scaled to integers."""
 
 
 class Rounder:
-    """Rounds numbers strictly up or down to members of a series; zero stays zero."""
+    """Rounds strictly up or down to a number of a series. Zero is left unchanged."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self._series = [int(one) for one in _SERIES.get(name, "").split()]
 
     def up(self, value: Any) -> Any:
-        """Return the least member greater than `value`."""
+        """Return the smallest number of the series that is greater than `value`."""
         return self._round(value, self._next, _power_above)
 
     def down(self, value: Any) -> Any:
-        """Return the greatest member less than `value`."""
+        """Return the largest number of the series that is less than `value`."""
         return self._round(value, self._previous, _power_below)
 
     def _round(
@@ -97,7 +97,7 @@ class Rounder:
         return float(series(decimal.Decimal(number)))
 
     def _decade(self, number: decimal.Decimal) -> decimal.Decimal:
-        """Return the power of ten that, times the series, spans the number's decade."""
+        """Return the power of ten that scales the series to the decade of `number`."""
         digits = len(str(self._series[0])) - 1
         return decimal.Decimal(1).scaleb(number.adjusted() - digits)
 
@@ -126,7 +126,7 @@ def _power_below(number: float) -> float:
 
 
 def _decimal_power(number: decimal.Decimal, *, up: bool) -> decimal.Decimal:
-    """Return the next power of two above or below a decimal, whose range a double has not."""
+    """Return the next power of two above or below a decimal, which may not fit in a double."""
     if number.is_infinite():
         return number
     top, bottom = number.as_integer_ratio()
@@ -156,7 +156,7 @@ def _check(value: Any) -> None:
 
 
 def find_rounder(name: str) -> Rounder:
-    """Return the rounder of a granularity; 40257 for an unknown one."""
+    """Return the rounder for a granularity. Raises error 40257 if the name is unknown."""
     if name != "POWERSOF2" and name not in _SERIES:
         raise MongoError(40257, f"Unknown rounding granularity '{name}'")
     return Rounder(name)

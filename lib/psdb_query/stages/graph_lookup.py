@@ -1,4 +1,4 @@
-"""`$graphLookup`: follow references from document to document, breadth first."""
+"""The `$graphLookup` stage: a breadth-first search along references between documents."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _MEMORY: Final = "$graphLookup reached maximum memory consumption"
 
 
 class GraphLookupStage(Stage):
-    """Documents with an array of all documents that can be reached from them."""
+    """Adds an array of all reachable foreign documents to each document."""
 
     name = "$graphLookup"
 
@@ -57,16 +57,13 @@ class GraphLookupStage(Stage):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """The collection searched."""
         return ((self.database, self.collection),)
 
     @property
     def one_to_one(self) -> bool:
-        """One for one."""
         return True
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Search from each document in turn."""
         graph = _Graph(self, run)
         async for batch in source:
             result: Batch = []
@@ -76,16 +73,14 @@ class GraphLookupStage(Stage):
             yield MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
 
     def modified(self) -> Modified:
-        """Set the result's path."""
         return written(self.spec["as"])
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$graphLookup": self.spec}
 
 
 class _Graph:
-    """The collection as a graph: neighbours by key, from an index or from one table."""
+    """The foreign collection as a graph. Neighbors are found through an index or a hash table."""
 
     def __init__(self, stage: GraphLookupStage, run: Run) -> None:
         self.stage = stage
@@ -97,7 +92,7 @@ class _Graph:
         self.indexed = True
 
     async def search(self, doc: Document, env: Env) -> Batch:
-        """Return all documents reached from one, in the order in which they were reached."""
+        """Return the documents that are reachable from `doc`, in the order of discovery."""
         stage = self.stage
         start = stage.start.evaluate(doc, env)
         values = start if type(start) is list else [start]

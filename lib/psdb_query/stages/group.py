@@ -1,8 +1,8 @@
-"""`$group`, and the stages that are made of it: `$count` and `$sortByCount`.
+"""The `$group` stage (hash aggregation), and `$count` and `$sortByCount`, which expand to it.
 
-Groups get numbers (slots) in the order in which they first appear; that is also the order in
-which they come out, unless groups had to be spilled. On shards a group hands out its states
-(`$willBeMerged`), and the merging half takes them in (`$doingMerge`).
+Each group gets a sequence number, its slot, when it first appears. Groups are returned in slot
+order unless they were spilled to disk. In a sharded cluster, the shards return partial accumulator
+states (`$willBeMerged`) and the router merges them (`$doingMerge`).
 """
 
 from __future__ import annotations
@@ -42,14 +42,12 @@ _INCLUSIONS: Final = (Decimal128, Int64, bool, float, int)
 
 
 class GroupKey:
-    """The compiled `_id` of a `$group`: ids and hashable keys of a batch.
+    """The compiled `_id` expression of a `$group`, evaluated a batch at a time.
 
     Attributes:
-        spec: The specification.
-        fields: Output name → expression, if the id is an object of expressions. What is missing
-            is null in an object of one field, and stays away in one of several.
-        constant: The id of the only group, or MISSING.
-
+        fields: The expression of each field, if `_id` is an object. A missing value becomes null if
+            the object has one field, and is omitted if it has several.
+        constant: The `_id` of the only group if the expression is constant, otherwise MISSING.
     """
 
     def __init__(self, spec: Any, ctx: CompileContext) -> None:
@@ -73,7 +71,7 @@ class GroupKey:
         ]
 
     def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
-        """Return the parts of the ids of a batch, a column a part."""
+        """Evaluate `_id` for a batch, returning one column per component."""
         if len(self.fields) > 1:
             return [values(batch, env) for values in self._columns]
         path = self.path
@@ -82,13 +80,13 @@ class GroupKey:
         return [[null_if_missing(value) for value in self._columns[0](batch, env)]]
 
     def keys(self, columns: list[list[Any]]) -> Iterable[Any]:
-        """Return keys that are equal for equal ids."""
+        """Return hashable keys that are equal exactly when the `_id` values are."""
         if len(columns) == 1:
             return keys_of(columns[0], self._collation)
         return zip(*[keys_of(column, self._collation) for column in columns], strict=True)
 
     def id_at(self, columns: list[list[Any]], at: int) -> Any:
-        """Return the id of one document."""
+        """Assemble the `_id` of the document at position `at`."""
         if not self.fields:
             return columns[0][at]
         return {
@@ -99,7 +97,7 @@ class GroupKey:
 
 
 class _Slots(dict[Any, int]):
-    """Keys to slots; a new key gets the next one."""
+    """Maps group keys to slots, assigning the next slot to a new key."""
 
     def __missing__(self, key: Any) -> int:
         slot = self[key] = len(self)
@@ -107,18 +105,14 @@ class _Slots(dict[Any, int]):
 
 
 class GroupStage(Stage):
-    """One document a group.
-
-    Args:
-        key: The compiled `_id`.
-        accumulators: Output field → accumulator.
-        partial: Hand out states instead of results (the shards' half).
-        merging: The input is what `partial` handed out (the merging half).
+    """Outputs one document per group.
 
     Attributes:
-        translate: Gives the error to be told for one of an expression, where it is another.
-        hand_over: Gives the groups as the stages behind are to see them, where they change.
-
+        accumulators: The accumulator of each output field.
+        partial: Whether to output accumulator states instead of results, as a shard does.
+        merging: Whether the input consists of such states, as on the router.
+        translate_error: Converts an error to the one that MongoDB's slot-based engine raises.
+        convert_output: Converts results as that engine does when it passes them to the next stage.
     """
 
     name = "$group"
@@ -146,14 +140,13 @@ class GroupStage(Stage):
         self.reads = frozenset(("",)) if merging else frozenset(paths)
 
     def halves(self) -> tuple[GroupStage, GroupStage]:
-        """Return the half for each shard and the half that merges."""
+        """Return the shard stage and the merging stage."""
         return (
             GroupStage(self.key, self.accumulators, partial=True, collation=self.collation),
             GroupStage(self.key, self.accumulators, merging=True, collation=self.collation),
         )
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Take everything in, then give out the groups."""
         groups = _Groups(self, run)
         try:
             async for batch in gathered(source, run):
@@ -174,7 +167,7 @@ class GroupStage(Stage):
             raise self.translate(error) from error
 
     def modified(self) -> Modified:
-        """Nothing stays, but parts of the key can be told from the output's `_id`."""
+        """Report every field as replaced, and simple group keys as renamed to `_id`."""
         if self.key.path is not None and "." not in self.key.path:
             return Modified(everything=True, renames={"_id": self.key.path})
         renames = {
@@ -185,7 +178,6 @@ class GroupStage(Stage):
         return Modified(everything=True, renames=renames) if renames else REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage, halves with their marks."""
         spec: Document = {"_id": self.key.spec}
         for field, accumulator in self.accumulators.items():
             spec[field] = {accumulator.name: accumulator.argument}
@@ -197,7 +189,7 @@ class GroupStage(Stage):
 
 
 async def gathered(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-    """Count batches, and join small ones: each costs a group more than its documents do."""
+    """Combine small batches, for which the per-batch overhead of grouping would dominate."""
     held: Batch = []
     async for batch in source:
         await run.ports.checkpoint(len(batch))
@@ -216,7 +208,7 @@ async def gathered(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batc
 
 
 class _Groups:
-    """The groups of one execution."""
+    """The hash table and accumulator states of one execution."""
 
     def __init__(self, stage: GroupStage, run: Run) -> None:
         self.stage = stage
@@ -234,20 +226,19 @@ class _Groups:
         ]
 
     async def take(self, batch: Batch) -> None:
-        """Add a batch, away from the loop when scripts may be called."""
+        """Add a batch, off the event loop if JavaScript may run."""
         if self.run.scripted:
             await self.run.ports.apply(partial(self.add, batch))
         else:
             self.add(batch)
 
     async def give(self, slots: range) -> Batch:
-        """Return the documents of some groups; see `take`."""
+        """Return the results of a range of slots, off the event loop if JavaScript may run."""
         if self.run.scripted:
             return await self.run.ports.apply(partial(self._finish, slots))
         return self._finish(slots)
 
     def add(self, batch: Batch) -> None:
-        """Add a batch."""
         self._since_check += len(batch)
         if self.stage.merging:
             self._merge(batch)
@@ -275,7 +266,7 @@ class _Groups:
             column.take(slots, batch, env)
 
     def _newcomers(self, slots: Sequence[int]) -> Iterable[int]:
-        """Give the positions where new slots first appear: they appear in order."""
+        """Yield the position at which each new slot first occurs. New slots occur in order."""
         following, end = len(self.ids), len(self.slots)
         for at, slot in enumerate(slots):
             if slot == following:
@@ -300,7 +291,7 @@ class _Groups:
                 column.merge(slot, doc[field])
 
     def is_full(self) -> bool:
-        """Tell whether memory is used up; looked at now and then."""
+        """Return whether the memory limit is exceeded. The estimate is made only periodically."""
         count = len(self.ids)
         if self._since_check < 256 + count // 8:
             return False
@@ -311,7 +302,7 @@ class _Groups:
         return used > self.run.memory_bytes
 
     async def spill(self) -> None:
-        """Write all groups as a run in the order of their ids."""
+        """Write all groups to disk as one run, sorted by `_id`."""
         if not self.run.allow_disk_use:
             raise MongoError(
                 Code.QUERY_EXCEEDED_MEMORY_LIMIT_NO_DISK_USE_ALLOWED,
@@ -328,7 +319,6 @@ class _Groups:
             yield keys[slot], {"_id": self.ids[slot], "s": states}
 
     async def results(self) -> AsyncIterator[Batch]:
-        """Give out the groups."""
         if not self.runs:
             for start in range(0, len(self.ids), BATCH_DOCUMENTS):
                 await self.run.ports.checkpoint(1)
@@ -361,7 +351,6 @@ class _Groups:
 
 
 def make_group(spec: Document, context: StageContext) -> GroupStage:
-    """Compile the specification of a `$group`."""
     if type(spec) is not dict:
         raise MongoError(15947, "a group's fields must be specified in an object")
     key: GroupKey | None = None

@@ -1,7 +1,7 @@
-"""Equality joins: which foreign documents a match of `{path: value}` would find, by hashing.
+"""The hash table for equality joins, with the semantics of the filter `{path: value}`.
 
-Keys are those of `psdb_query.accumulators.keys`; null and a missing field share None, because a
-match of null finds both.
+Keys come from `psdb_query.accumulators.keys`. Null and a missing field share the key None, because
+a filter on null matches both.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from psdb_query.stages.ports import Batch
 
 
 def local_values(doc: Document, parts: tuple[str, ...]) -> list[Any]:
-    """Return the values a document is joined by.
+    """Return the join values of a local document.
 
-    Of arrays at the end of the path the elements count; if there is no value at all, null.
+    An array at the end of the path contributes its elements. Without any value, the result is null.
     """
     found: list[Any] = []
     for value in paths.values_along(doc, parts, expand_leaf=False):
@@ -33,7 +33,7 @@ def local_values(doc: Document, parts: tuple[str, ...]) -> list[Any]:
 def foreign_keys(
     doc: Document, parts: tuple[str, ...], collation: Collation | None
 ) -> Iterable[Any]:
-    """Return the keys of all values that a match of the path looks at, each once."""
+    """Return the distinct keys of all values that a filter on the path would compare."""
     if len(parts) == 1:
         value = doc.get(parts[0], MISSING)
         if type(value) is not list:
@@ -45,7 +45,7 @@ def foreign_keys(
 
 
 class _Found(dict[Any, Batch]):
-    """What was searched for in a table before; the rest is searched for on demand."""
+    """A cache of search results that fills itself on a miss."""
 
     __slots__ = ("_table",)
 
@@ -58,7 +58,7 @@ class _Found(dict[Any, Batch]):
 
 
 class HashTable:
-    """Documents by join key, in the order in which they were added."""
+    """Documents indexed by join key, in insertion order."""
 
     __slots__ = ("_collation", "_found", "_parts", "_positions", "documents")
 
@@ -70,7 +70,6 @@ class HashTable:
         self.documents: Batch = []
 
     def add(self, batch: Batch) -> None:
-        """Add documents."""
         positions = self._positions
         self._found.clear()
         for at, doc in enumerate(batch, len(self.documents)):
@@ -83,11 +82,11 @@ class HashTable:
         self.documents += batch
 
     def find_one(self, key: Any) -> Batch:
-        """Return the documents with a key: always the same list, not to be changed."""
+        """Return the documents with a key. The list is shared and must not be modified."""
         return self._found[key]
 
     def find_each(self, keys: list[Any]) -> list[Batch]:
-        """Return what `find_one` gives for each key."""
+        """Return the result of `find_one` for each key."""
         return list(map(self._found.__getitem__, keys))
 
     def search(self, key: Any) -> Batch:
@@ -96,7 +95,7 @@ class HashTable:
         return [documents[at] for at in self._positions.get(key, ())]
 
     def find(self, keys: list[Any]) -> Batch:
-        """Return the documents with one of the keys, each once, in order."""
+        """Return the documents that have any of the keys, once each and in insertion order."""
         if len(keys) == 1:
             return self.find_one(keys[0])
         documents = self.documents

@@ -1,4 +1,7 @@
-"""`$lookup`: join by equality of fields, by a pipeline with variables, or by both."""
+"""The `$lookup` stage: a left outer join on equal fields, a sub-pipeline, or both.
+
+The join algorithms are in `lookup_plans`.
+"""
 
 from __future__ import annotations
 
@@ -30,18 +33,17 @@ _FIELDS: Final[dict[str, tuple[str, ...]]] = {
 
 
 class LookupStage(Stage):
-    """Documents with an array of the foreign documents that belong to them.
+    """Adds an array of the matching foreign documents to each document.
 
     Args:
-        spec: The specification as it was given.
-        database: Database of the foreign collection.
-        collection: The foreign collection; "" if the pipeline makes its own documents.
-        equality: Local and foreign path, or None.
-        let: Variables of the pipeline, over the local document.
-        pipeline: What foreign documents go through, or None.
-        unwind: The `$unwind` of the result that follows, done here one by one.
-        needed: The only top-level fields that the stages behind look at; None for all.
-
+        spec: The specification as the client sent it.
+        database: The database of the foreign collection.
+        collection: The foreign collection, or "" if the sub-pipeline starts with `$documents`.
+        equality: The local and the foreign path, or None.
+        let: The sub-pipeline's variables, which are evaluated on the local document.
+        pipeline: The sub-pipeline, or None.
+        unwind: An absorbed `$unwind` of the result, or None.
+        needed: The top-level fields that later stages read, or None for all fields.
     """
 
     name = "$lookup"
@@ -75,14 +77,14 @@ class LookupStage(Stage):
         self.reads = frozenset(paths)
 
     def with_unwind(self, unwind: UnwindStage) -> LookupStage:
-        """Return the stage that also does the `$unwind` of its result."""
+        """Return a copy that has absorbed the `$unwind` of its result."""
         return LookupStage(
             self.spec, self.database, self.collection, self.equality, self.let, self.pipeline,
             self.context, unwind,
         )  # fmt: skip
 
     def with_needed(self, needed: tuple[str, ...]) -> LookupStage:
-        """Return the stage that leaves out what nobody looks at."""
+        """Return a copy that may omit all other top-level fields."""
         return LookupStage(
             self.spec, self.database, self.collection, self.equality, self.let, self.pipeline,
             self.context, self.unwind, needed,
@@ -90,17 +92,15 @@ class LookupStage(Stage):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """The collection, and those its pipeline reads."""
+        """The foreign collection and the collections that the sub-pipeline reads."""
         own = ((self.database, self.collection),) if self.collection else ()
         return own if self.pipeline is None else own + self.pipeline.foreign
 
     @property
     def one_to_one(self) -> bool:
-        """One for one, unless unwound."""
         return self.unwind is None
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Join batch by batch."""
         join = plan_join(self, run)
         async for batch in self._blocks(source, join):
             await run.ports.checkpoint(len(batch))
@@ -118,15 +118,15 @@ class LookupStage(Stage):
                     yield part
 
     def _narrowed(self, batch: Batch) -> Batch:
-        """Leave out what nobody looks at behind."""
+        """Drop the fields that later stages do not read."""
         needed = self.needed
         if needed is None or needed == self._as_parts:
-            return batch  # which the result takes the place of
+            return batch  # the result overwrites the only needed field
         result: Batch = [{name: doc[name] for name in needed if name in doc} for doc in batch]
         return MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
 
     async def _blocks(self, source: AsyncIterator[Batch], join: Join) -> AsyncIterator[Batch]:
-        """Give larger batches to a join that has to scan for each."""
+        """Combine batches for a join that scans the foreign collection once per batch."""
         held: Batch = []
         async for batch in source:
             if join.block_documents <= len(batch) or type(batch) is MetaBatch:
@@ -170,7 +170,7 @@ class LookupStage(Stage):
     def _unwound_simply(
         self, batch: Batch, matches: list[Batch], unwind: UnwindStage
     ) -> Batch | None:
-        """Unwind a batch at once; None where that is not to be had by a plain loop."""
+        """Fast path that unwinds a whole batch at once. Return None if it does not apply."""
         if type(batch) is MetaBatch or len(self._as_parts) > 1 or unwind.index is not None:
             return None
         if not 0 < sum(map(len, matches)) <= _AT_ONCE_MAX:
@@ -204,11 +204,10 @@ class LookupStage(Stage):
         return [unwind.with_index(remove_at(set_at(doc, parts, None), parts), None)]
 
     def modified(self) -> Modified:
-        """Set the result's path, and that of the unwound position."""
         return written(self.as_path, None if self.unwind is None else self.unwind.index)
 
     def serialize(self) -> Document:
-        """Return the stage, with what was done of an `$unwind`."""
+        """Return the stage, with an absorbed `$unwind` as `unwinding`."""
         spec = dict(self.spec)
         if self.pipeline is not None:
             spec["pipeline"] = self.pipeline.serialize()
@@ -220,12 +219,12 @@ class LookupStage(Stage):
         return {"$lookup": spec}
 
     def wire(self) -> list[Document]:
-        """Return the stage as given, and the `$unwind`."""
+        """Return the original `$lookup` followed by any absorbed `$unwind`."""
         unwound = [] if self.unwind is None else [self.unwind.serialize()]
         return [{"$lookup": self.spec}, *unwound]
 
     def bind(self, doc: Document, env: Env) -> Env:
-        """Return the environment of the pipeline for one local document."""
+        """Return the sub-pipeline's environment for one local document."""
         values = {name: expr.evaluate(doc, env) for name, expr in self.let.items()}
         return {**env, **values}
 

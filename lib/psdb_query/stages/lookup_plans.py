@@ -1,15 +1,15 @@
-"""How a `$lookup` finds its documents: by index, by one hash table built once, or by scans.
+"""Join algorithms for `$lookup`: index lookup, hash join and block nested loop join.
 
-- Equality: look up by index, a batch at a time; else one hash table; if that outgrows the
-  memory, a scan of the foreign collection for each block of local documents.
-- Equality and pipeline: the same, then the pipeline over what was found for each document.
-- Equality and `$documents`: the same with those documents, then the rest of the pipeline.
-- Pipeline without variables: run once.
-- Pipeline with variables: its beginning up to the first variable is run once and kept; if that
-  outgrows the memory, the whole runs for each document.
+- An equality join uses batched index lookups. Without an index it builds one hash table. If the
+  table exceeds the memory limit, it scans the foreign collection once per block of local documents.
+- An equality join with a sub-pipeline then runs the sub-pipeline over each document's matches.
+- An equality join with `$documents` does the same with those documents as the foreign side.
+- An uncorrelated sub-pipeline, which uses no `let` variable, runs once.
+- For a correlated sub-pipeline, the result of the stages before the first use of a variable is
+  cached. If it exceeds the memory limit, the whole sub-pipeline runs for each document.
 
-Where the first stage with variables is a `$match` that demands `$expr` equality of a path with
-a value of the local document, the kept documents are hashed by that path, or fetched by index.
+If the first correlated stage is a `$match` whose `$expr` equates a foreign path with a local value,
+the cached documents are hashed on that path, or an index on it is used.
 """
 
 from __future__ import annotations
@@ -34,26 +34,24 @@ if TYPE_CHECKING:
     from psdb_query.stages.lookup import LookupStage
 
 _SCAN_BLOCK: Final = 8192
-"""Local documents for which a foreign collection too large to keep is scanned once."""
+"""The number of local documents per scan of a foreign collection that does not fit in memory."""
 
 
 class Join(ABC):
-    """A plan under way.
+    """A join algorithm with the state of one execution.
 
     Attributes:
-        block_documents: It does better with at least this many documents at once.
-
+        block_documents: The preferred minimum number of documents per call of `matches`.
     """
 
     block_documents = 1
 
     @abstractmethod
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        """Return for each document what belongs to it; `envs` are the documents' own."""
+        """Return the foreign documents for each local document, whose environment is in `envs`."""
 
 
 def plan_join(stage: LookupStage, run: Run) -> Join:
-    """Choose the plan."""
     if stage.equality is not None:
         if not stage.collection:
             return MadeDocuments(stage, run)
@@ -69,7 +67,7 @@ def plan_join(stage: LookupStage, run: Run) -> Join:
 
 
 def first_correlated(stage: LookupStage) -> int | None:
-    """Return the position of the first stage that mentions a variable of the `$lookup`."""
+    """Return the position of the first stage that uses a `let` variable, or None."""
     assert stage.pipeline is not None
     for at, spec in enumerate(stage.pipeline.spec):
         if mentions(spec, stage.let):
@@ -78,7 +76,7 @@ def first_correlated(stage: LookupStage) -> int | None:
 
 
 def mentions(spec: Any, names: dict[str, Any]) -> bool:
-    """Tell whether a specification may read one of the variables."""
+    """Return whether a specification may reference one of the variables."""
     kind = type(spec)
     if kind is str:
         return spec.startswith("$$") and spec[2:].partition(".")[0] in names
@@ -90,7 +88,7 @@ def mentions(spec: Any, names: dict[str, Any]) -> bool:
 
 
 def part_of(stage: LookupStage, spec: list[Document]) -> Pipeline:
-    """Compile a part of the stage's pipeline."""
+    """Compile a slice of the stage's sub-pipeline."""
     context = stage.context
     part: Pipeline = context.compile(
         spec,
@@ -104,19 +102,18 @@ def part_of(stage: LookupStage, spec: list[Document]) -> Pipeline:
 
 
 def open_foreign(stage: LookupStage, run: Run) -> ForeignSource:
-    """Open the foreign collection."""
     return run.ports.foreign(stage.database, stage.collection)
 
 
 def run_foreign(stage: LookupStage, run: Run, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-    """Run a pipeline over the foreign collection, or over what it makes itself."""
+    """Run a pipeline over the foreign collection, or without input if there is none."""
     if not stage.collection:
         return pipeline.run(empty(), Run(run.ports, env, run.allow_disk_use, run.memory_bytes))
     return open_foreign(stage, run).run(pipeline, env)
 
 
 async def take(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
-    """Take all documents; None if they outgrow the limit."""
+    """Collect all documents of a stream. Return None if they exceed `limit_bytes`."""
     found: Batch = []
     size = 0
     try:
@@ -131,7 +128,7 @@ async def take(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> 
 
 
 class EqualityJoin(Join):
-    """Documents whose foreign field matches a value of the local field."""
+    """Joins on `localField` and `foreignField`."""
 
     def __init__(self, stage: LookupStage, run: Run) -> None:
         assert stage.equality is not None
@@ -150,7 +147,7 @@ class EqualityJoin(Join):
         self._looked_up_bytes = 0
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
-        """Join a batch by whatever serves."""
+        """Use an index if there is one, otherwise a hash table, otherwise a scan."""
         if self._table is not None and len(self._parts) == 1:
             column = column_of(batch, self._parts[0], None)
             if list not in set(map(type, column)):
@@ -175,7 +172,7 @@ class EqualityJoin(Join):
     async def _by_index(
         self, values: list[list[Any]], wanted: list[list[Any]]
     ) -> list[Batch] | None:
-        """Fetch what is not known yet, and answer from what is known."""
+        """Fetch the values that are not cached, then join from the cache. None means no index."""
         missing = {
             key: value
             for own, keys in zip(values, wanted, strict=True)
@@ -197,7 +194,7 @@ class EqualityJoin(Join):
         return [self._known(own, keys) for own, keys in zip(values, wanted, strict=True)]
 
     def _known(self, values: list[Any], keys: list[Any]) -> Batch:
-        """Return what was found for one document's values, in the order of the values."""
+        """Return the cached matches of one document's values, in ascending order of value."""
         if len(keys) == 1:
             return list(self._looked_up[keys[0]])
         ranks = [order.key(value, self._collation) for value in values]
@@ -207,7 +204,7 @@ class EqualityJoin(Join):
         return _without_repeats(found)
 
     async def _build(self) -> HashTable | None:
-        """Read the foreign collection into a table; None if it is too large."""
+        """Build a hash table of the foreign collection. Return None if it exceeds the limit."""
         source = run_foreign(self._stage, self._run, self._everything, self._run.env)
         table = HashTable(self._path, self._collation)
         size = 0
@@ -223,7 +220,7 @@ class EqualityJoin(Join):
         return table
 
     async def _by_scan(self, wanted: list[list[Any]]) -> list[Batch]:
-        """Read the foreign collection and keep what this block needs."""
+        """Scan the foreign collection, keeping only the documents that match this block."""
         needed = {key: None for keys in wanted for key in keys}
         kept = HashTable(self._path, self._collation)
         source = run_foreign(self._stage, self._run, self._everything, self._run.env)
@@ -239,7 +236,7 @@ class EqualityJoin(Join):
 
 
 def _without_repeats(documents: Batch) -> Batch:
-    """Drop documents with an `_id` that came before (one document fetched by two look-ups)."""
+    """Drop repeated `_id`s, which occur when a document matches several values."""
     seen: dict[Any, None] = {}
     result = []
     for doc in documents:
@@ -251,7 +248,7 @@ def _without_repeats(documents: Batch) -> Batch:
 
 
 class ThenPipeline(Join):
-    """An equality join whose finds go through the pipeline, for each local document alone."""
+    """An equality join that runs the sub-pipeline over the matches of each local document."""
 
     def __init__(self, stage: LookupStage, run: Run, equality: EqualityJoin) -> None:
         self._stage = stage
@@ -259,7 +256,6 @@ class ThenPipeline(Join):
         self._equality = equality
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        """Join, then run the pipeline."""
         assert self._stage.pipeline is not None
         found = await self._equality.matches(batch, envs)
         self.block_documents = self._equality.block_documents
@@ -271,7 +267,7 @@ class ThenPipeline(Join):
 
 
 class MadeDocuments(Join):
-    """An equality join with the documents of a `$documents`, then the rest of the pipeline."""
+    """An equality join with the output of `$documents`, followed by the remaining stages."""
 
     def __init__(self, stage: LookupStage, run: Run) -> None:
         assert stage.pipeline is not None
@@ -288,7 +284,6 @@ class MadeDocuments(Join):
         self._made: HashTable | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        """Make the documents, once if they are the same for all, and join."""
         results = []
         for doc, env in zip(batch, envs, strict=True):
             await self._run.ports.checkpoint(1)
@@ -306,13 +301,13 @@ class MadeDocuments(Join):
 
 
 async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> Batch:
-    """Run a pipeline over documents in memory."""
+    """Run a pipeline over a list of documents."""
     own = Run(run.ports, env, run.allow_disk_use, run.memory_bytes)
     return await take(pipeline.run(rechunk(documents), own)) or []
 
 
 class OnceJoin(Join):
-    """A pipeline that gives the same for every document."""
+    """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
 
     def __init__(self, stage: LookupStage, run: Run) -> None:
         self._stage = stage
@@ -320,7 +315,6 @@ class OnceJoin(Join):
         self._found: Batch | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        """Run at the first batch, then repeat the answer."""
         assert self._stage.pipeline is not None
         if self._found is None:
             source = run_foreign(self._stage, self._run, self._stage.pipeline, envs[0])
@@ -329,7 +323,7 @@ class OnceJoin(Join):
 
 
 class CorrelatedJoin(Join):
-    """A pipeline that reads variables from stage `at` on."""
+    """Runs a sub-pipeline whose first use of a `let` variable is in stage `at`."""
 
     def __init__(self, stage: LookupStage, run: Run, at: int) -> None:
         assert stage.pipeline is not None
@@ -341,12 +335,11 @@ class CorrelatedJoin(Join):
         self._key = find_equality(whole.spec[at], stage)
         self._indexed = at == 0 and bool(stage.collection) and self._key is not None
         self._kept: Batch | None = None
-        # A `$geoNear` needs the collection's index, not documents that were kept.
+        # `$geoNear` needs the collection's index, so it cannot run over cached documents.
         self._tried = "$geoNear" in whole.spec[at]
         self._by_key: dict[Any, Batch] | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        """Answer one document after the other."""
         bounds = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
         if self._indexed:
             found = await self._by_index(bounds)
@@ -373,7 +366,7 @@ class CorrelatedJoin(Join):
         return await run_over(self._suffix, documents, self._run, env)
 
     def _hash(self) -> None:
-        """Hash the kept documents by the path that has to equal a local value."""
+        """Hash the cached documents on the foreign path of the equality condition."""
         if self._kept is None or self._key is None:
             return
         evaluate, collation = self._key.foreign.evaluate, self._key.collation
@@ -402,7 +395,7 @@ class CorrelatedJoin(Join):
 
 
 class EqualityKey:
-    """`$expr: {$eq: [foreign path, value of the local document]}` within a first `$match`."""
+    """The condition `$expr: {$eq: [foreign path, local value]}` of a correlated `$match`."""
 
     def __init__(self, foreign: Expr, local: Expr, collation: Any) -> None:
         self.foreign = foreign
@@ -410,17 +403,17 @@ class EqualityKey:
         self._local = local
 
     def key(self, env: Env) -> Any:
-        """Return the key that foreign documents must have."""
+        """Return the hash key of the local value."""
         return key_of(self._local.evaluate({}, env), self.collation)
 
     def value(self, env: Env) -> Any:
-        """Return the value that the foreign path must have, null for none."""
+        """Return the local value, with null for a missing one."""
         value = self._local.evaluate({}, env)
         return None if value is MISSING else value
 
 
 def find_equality(spec: Document, stage: LookupStage) -> EqualityKey | None:
-    """Find a conjunct of a `$match` that lets the documents be hashed."""
+    """Find an equality conjunct of a `$match` that can serve as a hash join key."""
     ctx = stage.context.expressions.binding(*stage.let)
     for conjunct in _expr_conjuncts(spec.get("$match")):
         operands = conjunct.get("$eq") if type(conjunct) is dict else None
@@ -440,7 +433,7 @@ def _is_path(spec: Any) -> bool:
 
 
 def _expr_conjuncts(match: Any) -> list[Any]:
-    """Return what must hold of the `$expr` of a filter, nested `$and`s flattened."""
+    """Return the conjuncts of a filter's `$expr` conditions, flattening nested `$and`s."""
     if type(match) is not dict:
         return []
     found: list[Any] = []

@@ -1,4 +1,4 @@
-"""`$match`."""
+"""The `$match` stage."""
 
 from __future__ import annotations
 
@@ -15,8 +15,6 @@ from psdb_query.stages.ports import Batch
 
 
 class MatchStage(Transform):
-    """Documents that match a filter."""
-
     name = "$match"
 
     def __init__(self, filter_: Filter) -> None:
@@ -26,20 +24,17 @@ class MatchStage(Transform):
 
     @property
     def spec(self) -> Document:
-        """The filter as a document."""
         return self.filter.spec
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        """Return those that match."""
         return self.filter.batch(batch, env)
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$match": self.filter.spec}
 
 
 def make_match(spec: Document, context: StageContext) -> MatchStage:
-    """Return the stage of a filter that is known to be allowed here."""
+    """Compile a `$match` from a filter that is already known to be allowed in a pipeline."""
     return MatchStage(compile_filter(spec, context.expressions))
 
 
@@ -50,7 +45,7 @@ def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
 
 
 def match_stage(spec: Document, context: StageContext, *, near: bool = False) -> MatchStage:
-    """Return the stage of a filter that a client gave; `near` if a `$geoNear` has it."""
+    """Validate and compile a client's filter. `near` is true for the `query` of `$geoNear`."""
     refuse_near(spec)
     filter_ = compile_filter(spec, context.expressions)
     for node in walk(filter_.tree):

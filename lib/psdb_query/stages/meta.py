@@ -1,10 +1,9 @@
-"""Metadata beside documents: text scores, distances, sort keys, search scores.
+"""Per-document metadata in pipelines, such as text scores and distances.
 
-Documents stay plain dicts. A source that has metadata gives `MetaBatch`es: lists of documents
-with a list of metadata dicts of the same length beside them. Expressions read metadata from the
-environment under `META`, so a stage runs over such a batch document by document, each with its
-own environment; pipelines without metadata pay nothing. Blocking stages that keep documents
-(`$sort`) carry the metadata along; those that make new ones (`$group`) drop them.
+Documents remain plain dicts. A source with metadata yields `MetaBatch` objects, which carry a
+parallel list of metadata dicts. Expressions read metadata from the environment entry `META`, so
+stages process such a batch one document at a time. Pipelines without metadata have no overhead.
+`$sort` preserves metadata, whereas stages that build new documents, such as `$group`, drop it.
 """
 
 from __future__ import annotations
@@ -17,11 +16,11 @@ from psdb_base.values import Document
 from psdb_query.context import Env
 
 META: Final = "META"
-"""Name in the environment of the current document's metadata, `{"textScore": 1.5, …}`."""
+"""The environment key for the current document's metadata, such as `{"textScore": 1.5}`."""
 
 
 SCORE_FIELD: Final = "__psdbTextScore"
-"""The field in which a shard sends a document's score to the router, which takes it off again."""
+"""The temporary field in which a shard sends a document's text score to the router."""
 
 
 class MetaBatch(list[Document]):
@@ -36,12 +35,11 @@ class MetaBatch(list[Document]):
         self.meta: list[dict[str, Any]] = [{} for _ in self] if meta is None else meta
 
     def append_batch(self, other: MetaBatch) -> None:
-        """Add another batch at the end."""
         self.extend(other)
         self.meta.extend(other.meta)
 
     def cut(self, start: int, stop: int) -> MetaBatch:
-        """Return a part of it."""
+        """Return a slice with its metadata."""
         return MetaBatch(self[start:stop], self.meta[start:stop])
 
     def take(self, positions: Iterable[int]) -> MetaBatch:
@@ -51,12 +49,12 @@ class MetaBatch(list[Document]):
 
 
 def cut(batch: list[Document], start: int, stop: int) -> list[Document]:
-    """Slice a batch, metadata included."""
+    """Slice a batch, including any metadata."""
     return batch.cut(start, stop) if type(batch) is MetaBatch else batch[start:stop]
 
 
 def envs(batch: list[Document], env: Env) -> Iterable[Env]:
-    """Give the environment of each document of a batch."""
+    """Return the environment for each document of a batch."""
     if type(batch) is MetaBatch:
         return ({**env, META: meta} for meta in batch.meta)
     return repeat(env, len(batch))
@@ -65,7 +63,7 @@ def envs(batch: list[Document], env: Env) -> Iterable[Env]:
 def per_document(
     transform: Callable[[list[Document], Env], list[Document]], batch: MetaBatch, env: Env
 ) -> MetaBatch:
-    """Run a transformation on each document alone, with its metadata in the environment."""
+    """Transform one document at a time, with its metadata in the environment."""
     result = MetaBatch()
     for document, meta in zip(batch, batch.meta, strict=True):
         made = transform([document], {**env, META: meta})
@@ -75,7 +73,7 @@ def per_document(
 
 
 def with_scores(batch: list[Document]) -> list[Document]:
-    """Take the scores that a shard sent off its documents and put them beside them."""
+    """Move the text scores that a shard sent in `SCORE_FIELD` into metadata."""
     if not batch or SCORE_FIELD not in batch[0]:
         return batch
     metas = [{"textScore": document.pop(SCORE_FIELD)} for document in batch]
@@ -83,6 +81,6 @@ def with_scores(batch: list[Document]) -> list[Document]:
 
 
 def asks_for_score(spec: Any) -> bool:
-    """Tell whether a specification may read the score of a `$text`, by either of its names."""
+    """Return whether a specification may read the text score, as `textScore` or `score`."""
     text = repr(spec)
     return "textScore" in text or "'$meta': 'score'" in text

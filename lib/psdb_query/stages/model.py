@@ -1,7 +1,7 @@
-"""Stages as objects: what each must say of itself, and how it runs.
+"""Base classes of pipeline stages, and their compilation and execution contexts.
 
-A stage is made once from its specification and never changes; all state of an execution lives
-in `run`, so one compiled pipeline may be run many times, also at once.
+A compiled stage is immutable. All execution state is local to `Stage.run`, so a compiled pipeline
+can be run repeatedly and concurrently.
 """
 
 from __future__ import annotations
@@ -24,26 +24,26 @@ if TYPE_CHECKING:
     from psdb_query.geo.regions import NearPoint
 
 EVERYTHING: Final[frozenset[str]] = frozenset(("",))
-"""As paths: the whole document."""
+"""The set of paths that stands for the whole document."""
 NOTHING: Final[frozenset[str]] = frozenset()
 
 SUB_PIPELINE_DEPTH_MAX: Final = 20
 BATCH_DOCUMENTS: Final = 1024
-"""Stages that make more documents than they read hand them on in batches of about this many."""
+"""The approximate batch size of stages that produce more documents than they read."""
 
 
 class Run(Struct, frozen=True):
-    """One execution of a pipeline.
+    """The context of one pipeline execution.
 
-    Args:
-        ports: The server.
-        env: Variables by name.
-        allow_disk_use: Blocking stages may spill; if not, 292 beyond `memory_bytes`.
-        memory_bytes: What one blocking stage may hold.
-        nearest_first: The source gives what a leading `$geoNear` asks for, in its order: the
-            field and the point it measured by.
-        scripted: Expressions may call scripts: they are evaluated through `ports.apply`.
-
+    Attributes:
+        ports: The server's services.
+        env: The values of variables, by name.
+        allow_disk_use: Whether blocking stages may spill to disk. Otherwise, exceeding
+            `memory_bytes` raises QueryExceededMemoryLimitNoDiskUseAllowed (292).
+        memory_bytes: The memory limit of each blocking stage.
+        nearest_first: The field and query point, if the source already returns the documents of a
+            leading `$geoNear` in order of distance.
+        scripted: Whether expressions may call JavaScript and must run through `ports.apply`.
     """
 
     ports: PipelinePorts
@@ -54,23 +54,20 @@ class Run(Struct, frozen=True):
     scripted: bool = False
 
     def binding(self, values: Mapping[str, Any]) -> Run:
-        """Return this run with further variables."""
+        """Return a copy with additional variables."""
         return replace(self, env={**self.env, **values})
 
 
 class StageContext(Struct, frozen=True):
-    """Where a stage stands while it is compiled.
+    """The context in which a stage is compiled.
 
-    Args:
-        expressions: Context of its expressions and filters.
-        database: The database the command runs in.
-        collection: Its collection; None for `{aggregate: 1}`.
-        place: `top`, or the stage whose sub-pipeline this is (`$facet`, `$lookup`,
-            `$unionWith`), or `view` or `update`.
-        depth: How deep sub-pipelines are nested.
-        compile: Compiles a sub-pipeline (given here to keep stages free of the table).
-        options: Settings of the server that change compilation, such as the random port.
-
+    Attributes:
+        expressions: The context for its expressions and filters.
+        database: The database of the command.
+        collection: The collection of the command, or None for `{aggregate: 1}`.
+        place: Where the pipeline occurs; see `compile_pipeline`.
+        depth: The nesting depth of the pipeline.
+        compile: `compile_pipeline`, injected so that stages need not import the compiler.
     """
 
     expressions: CompileContext
@@ -82,17 +79,15 @@ class StageContext(Struct, frozen=True):
 
 
 class Modified(Struct, frozen=True):
-    """What a stage does to the fields of the documents that pass through it.
+    """The effect of a stage on document fields, which decides whether a `$match` can precede it.
 
-    Args:
-        everything: Documents come out as new ones: nothing of the old is where it was, save
-            `renames` and `kept`.
-        paths: Paths that are changed, set or removed (if not `everything`). A dotted path that
-            is written counts as its first name: on the way arrays and scalars may be replaced.
-        kept: With `everything`: paths that come out untouched (an inclusive `$project`).
-        renames: New path → old path, for fields that only move and whose values stay as they
-            are (both without arrays on the way, as far as the names tell).
-
+    Attributes:
+        everything: Whether every field is replaced, except for `renames` and `kept`.
+        paths: The paths that are set or removed. Setting a dotted path counts as modifying its
+            top-level field, because arrays and scalars along the path may be replaced.
+        kept: With `everything`, the paths that an inclusion projection preserves.
+        renames: Output path to input path, for values that move unchanged. Neither path traverses
+            an array.
     """
 
     everything: bool = False
@@ -102,7 +97,7 @@ class Modified(Struct, frozen=True):
 
 
 def written(*paths: str | None) -> Modified:
-    """Return what writing to these dotted paths does."""
+    """Return the effect of setting these dotted paths."""
     return Modified(paths=frozenset(path.partition(".")[0] for path in paths if path))
 
 
@@ -111,13 +106,13 @@ REPLACED: Final = Modified(everything=True)
 
 
 class Stage:
-    """A compiled stage. Subclasses override what differs from a one-to-one pass.
+    """Base class of compiled stages. The defaults describe a stage that touches no field.
 
     Attributes:
-        name: The stage's row in the table.
-        reads: Paths it reads of its input; `""` is the whole document.
-        closed: What comes out depends on `reads` only (`$group`, an inclusive `$project`).
-
+        name: The stage's name in the stage table.
+        reads: The input paths that it reads; `""` stands for the whole document.
+        reads_exhaustive: Whether its output depends only on `reads`, as for `$group` or an
+            inclusion projection. No other input field reaches later stages.
     """
 
     name: str = ""
@@ -125,48 +120,46 @@ class Stage:
     closed: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Take the batches of `source` and give this stage's."""
+        """Consume the batches of `source` and yield the output batches."""
         raise NotImplementedError
 
     def serialize(self) -> Document:
-        """Return the stage as `explain` shows it and as another member can compile it."""
+        """Return the stage as `explain` shows it."""
         raise NotImplementedError
 
     def wire(self) -> list[Document]:
-        """Return the stages that another member compiles into the same (place `internal`)."""
+        """Return specifications from which another server can compile the same stage."""
         return [self.serialize()]
 
     def modified(self) -> Modified:
-        """Tell what happens to the fields of documents."""
         return UNMODIFIED
 
     @property
     def one_to_one(self) -> bool:
-        """Each document gives exactly one, in its place, whatever the others are."""
+        """Whether each input yields exactly one output, in order and independently of others."""
         return False
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """Other collections it reads or writes, as (database, collection)."""
+        """The other collections that it reads or writes, as (database, collection) pairs."""
         return ()
 
 
 class Transform(Stage):
-    """A stage that maps each document to none, one or several, without memory.
+    """A stateless streaming stage that maps each document to zero or more documents.
 
     Attributes:
-        guarded: Documents may have grown through many stages; those that come out are checked.
-
+        checks_expansion: Whether to check the size of each output document, which may have grown
+            exponentially over many stages.
     """
 
     guarded: bool = False
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        """Return what comes out for a batch."""
         raise NotImplementedError
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Transform batch by batch; metadata follow their documents."""
+        """Transform each batch, keeping metadata with its document."""
         transform, env, checkpoint = self.transform, run.env, run.ports.checkpoint
         async for batch in _small(source):
             await checkpoint(len(batch))
@@ -185,7 +178,7 @@ class Transform(Stage):
 
 
 async def _small(source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
-    """Part large batches (of groups, of a sort): others have a turn between two parts."""
+    """Split large batches, such as the output of a sort, so that other tasks can run in between."""
     async for batch in source:
         if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:
             yield batch
@@ -195,20 +188,20 @@ async def _small(source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
 
 
 async def close(source: AsyncIterator[Batch]) -> None:
-    """Give up a source, which may or may not have been read to its end."""
+    """Close a stream, whether or not it is exhausted."""
     closer = getattr(source, "aclose", None)
     if closer is not None:
         await closer()
 
 
 async def empty() -> AsyncIterator[Batch]:
-    """Give nothing."""
+    """Return a stream without batches."""
     return
     yield []
 
 
 async def rechunk(documents: Batch, size: int = BATCH_DOCUMENTS) -> AsyncIterator[Batch]:
-    """Give a list as batches."""
+    """Yield a list of documents in batches."""
     if type(documents) is MetaBatch:
         for at in range(0, len(documents), size):
             yield documents.cut(at, at + size)

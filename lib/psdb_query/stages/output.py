@@ -1,4 +1,4 @@
-"""`$out` and `$merge`: what they are asked to write, as data for the server that writes it."""
+"""The `$out` and `$merge` stages, which describe writes for the server to perform."""
 
 from __future__ import annotations
 
@@ -21,13 +21,9 @@ from psdb_query.stages.specs import check_object, read_object
 
 
 class OutTarget(Struct, frozen=True):
-    """Where `$out` puts all documents, in place of what is there.
+    """The collection that `$out` replaces.
 
-    Args:
-        database: Its database.
-        collection: Its collection.
-        time_series: `{timeField, metaField?, granularity?, …}` for a time-series collection.
-
+    `time_series` holds the options, such as `timeField`, if it is a time-series collection.
     """
 
     database: str
@@ -36,19 +32,16 @@ class OutTarget(Struct, frozen=True):
 
 
 class MergeKey(Struct, frozen=True):
-    """By what documents are the same for a `$merge`.
+    """The fields on which `$merge` matches input documents with target documents.
 
-    Args:
-        fields: Their equality.
-        sparse: Their index leaves out documents that lack them, so each has to be there.
-
+    If their unique index is `sparse`, every input document must have a value for each field.
     """
 
     fields: tuple[str, ...] = ("_id",)
     sparse: bool = False
 
     def of(self, doc: Document) -> Document:
-        """Return a document's values; 51132 for one that is not there, 51185 for an array."""
+        """Return a document's key. Raises error 51185 for an array, 51132 for a missing value."""
         return {field: self._value(doc, field) for field in self.fields}
 
     def _value(self, doc: Document, field: str) -> Any:
@@ -67,17 +60,17 @@ class MergeKey(Struct, frozen=True):
 
 
 class MergeStatement(Struct, frozen=True):
-    """One document's write, as a statement of an update or insert command.
+    """The insert or update statement that `$merge` executes for one document.
 
-    Args:
-        kind: `insert`, or `update` for the other fields to count.
-        document: What is inserted.
-        query: Equality of the `on` fields.
-        update: A replacement, update operators, or a pipeline.
-        constants: Variables of that pipeline.
-        upsert: Insert when nothing matches; with a pipeline, the document as it came.
-        must_match: When nothing matches, the error is 13113.
-
+    Attributes:
+        kind: `insert` or `update`. The attributes after `query` apply only to updates.
+        document: The input document.
+        query: The values of the `on` fields.
+        update: A replacement document, update operators or a pipeline.
+        constants: The variables of that pipeline.
+        upsert: Whether to insert if no document matches. For a pipeline, the input document is
+            inserted unchanged.
+        must_match: Whether the lack of a match raises MergeStageNoMatchingDocument (13113).
     """
 
     kind: str
@@ -90,30 +83,26 @@ class MergeStatement(Struct, frozen=True):
 
     @property
     def filter(self) -> Document:
-        """The filter of the update."""
         return {field: {"$eq": value} for field, value in self.query.items()}
 
     @property
     def supplied(self) -> bool:
-        """Tell whether an upsert inserts the constant `new`, not what the update makes."""
+        """Whether an upsert inserts the constant `new` instead of the result of the update."""
         return self.upsert and self.constants is not None
 
 
 class MergeTarget(Struct, frozen=True):
-    """What `$merge` does with each document.
+    """The target collection and options of a `$merge`.
 
-    Args:
-        database: Database of the target.
-        collection: The target.
-        on: Fields by which documents are the same; None for the target's own (`_id`, and the
-            shard key). They need a unique index, which the server finds (`merge_key`).
-        when_matched: `replace`, `merge`, `keepExisting`, `fail`, or `pipeline`.
-        pipeline: The update for `pipeline`.
-        let: Its variables, over the incoming document; `$$new`, the document, is one of them.
-        outer: Names of the variables that the whole pipeline has: the update may use them.
+    Attributes:
+        on: The fields to match on, or None for `_id` and the shard key. They need a unique index,
+            which the server checks in `merge_key`.
+        when_matched: `replace`, `merge`, `keepExisting`, `fail` or `pipeline`.
+        pipeline: The update pipeline if `when_matched` is `pipeline`.
+        let: Its variables, including `new`, which are evaluated on the input document.
+        outer: The names of the enclosing pipeline's variables, which the update may also use.
         when_not_matched: `insert`, `discard` or `fail`.
-        collation: The pipeline's, a `psdb_query.collation.spec.Collation` or None; the index has it too.
-
+        collation: The pipeline's `Collation` or None. The unique index must have the same one.
     """
 
     database: str
@@ -127,10 +116,9 @@ class MergeTarget(Struct, frozen=True):
     collation: Any = None
 
     def statements(self, batch: Batch, env: Env, key: MergeKey) -> list[MergeStatement]:
-        """Return the write of each document.
+        """Return the statement for each document.
 
-        Raises 51132 (an `on` field is not there or null), 51185 (is an array): then nothing of the
-        batch is to be written.
+        Raises the errors of `MergeKey.of`, in which case no document of the batch must be written.
         """
         return [self._statement(doc, key.of(doc), env) for doc in batch]
 
@@ -142,7 +130,7 @@ class MergeTarget(Struct, frozen=True):
         if self.when_matched == "keepExisting":
             update = {"$setOnInsert": doc}
         elif self.when_matched == "merge":
-            # A document found by `_id` keeps it: the number may be of another type here.
+            # Keep the target's `_id`: the input's may be an equal number of another type.
             found_by_id = "_id" in query
             update = {"$set": {n: v for n, v in doc.items() if n != "_id" or not found_by_id}}
         elif self.pipeline is not None:
@@ -164,10 +152,10 @@ class MergeTarget(Struct, frozen=True):
 async def merge_all(
     ports: MergePorts, target: MergeTarget, batches: AsyncIterator[Batch], env: Env
 ) -> None:
-    """Write all documents into a target.
+    """Write all documents to the target.
 
-    Those after one that fails are written as well, as far as MongoDB has them in the same batch;
-    then the first error is raised.
+    After a write error, the documents that MongoDB would send in the same write batch are still
+    written. The first error is then raised.
     """
     key = await ports.merge_key(target)
     failed: MongoError | None = None
@@ -190,7 +178,7 @@ async def merge_all(
 
 
 class OutStage(Stage):
-    """Writes all documents, gives none."""
+    """Replaces a collection with its input and outputs nothing."""
 
     name = "$out"
     reads = EVERYTHING
@@ -201,17 +189,14 @@ class OutStage(Stage):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """The target."""
         return ((self.target.database, self.target.collection),)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Hand everything to the server."""
         await run.ports.out(self.target, source)
         return
         yield []
 
     def serialize(self) -> Document:
-        """Return the stage with its database."""
         spec: Document = {"coll": self.target.collection, "db": self.target.database}
         if self.target.time_series is not None:
             spec["timeseries"] = self.target.time_series
@@ -219,7 +204,7 @@ class OutStage(Stage):
 
 
 class MergeStage(Stage):
-    """Writes each document, gives none."""
+    """Merges its input into a collection and outputs nothing."""
 
     name = "$merge"
     reads = EVERYTHING
@@ -230,17 +215,14 @@ class MergeStage(Stage):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """The target."""
         return ((self.target.database, self.target.collection),)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Hand the batches to the server."""
         await merge_all(run.ports, self.target, source, run.env)
         return
         yield []
 
     def serialize(self) -> Document:
-        """Return the stage in full."""
         target = self.target
         spec: Document = {
             "into": {"db": target.database, "coll": target.collection},
@@ -282,7 +264,7 @@ def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
 
 
 def _without_nulls(spec: Document, *names: str) -> Document:
-    """Leave out the options (those that are named, or any) that are null: they are not given."""
+    """Drop null options, which count as not specified. `names` restricts this to some options."""
     return {
         name: value
         for name, value in spec.items()
@@ -291,7 +273,7 @@ def _without_nulls(spec: Document, *names: str) -> Document:
 
 
 def _named(database: str, collection: str, stage: str) -> tuple[str, str]:
-    """Return the names of a target, checked."""
+    """Validate and return the target's database and collection names."""
     if (
         not is_database_name(database)
         or not collection
@@ -318,7 +300,7 @@ def _named(database: str, collection: str, stage: str) -> tuple[str, str]:
 
 
 _NO_TARGETS: Final = {"$merge": (31319, 31320), "$out": (17385, 31321)}
-"""Codes for a collection of the system's, and for a database of its own."""
+"""The error codes for a system collection and for an internal database as the target."""
 
 
 _WHEN_MATCHED: Final = ("fail", "keepExisting", "merge", "replace")
@@ -330,7 +312,7 @@ _COMBINATIONS: Final = {
     "pipeline": _WHEN_NOT_MATCHED,
     "replace": _WHEN_NOT_MATCHED,
 }
-"""What `whenNotMatched` may be, by `whenMatched`."""
+"""The allowed `whenNotMatched` modes for each `whenMatched` mode."""
 
 
 def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
@@ -438,7 +420,7 @@ def _when_matched(value: Any) -> tuple[str, list[Document] | None]:
             raise MongoError(
                 Code.TYPE_MISMATCH, "Each element of the 'pipeline' array must be an object"
             )
-        return "pipeline", value  # its stages are looked at when a document needs them
+        return "pipeline", value  # the stages are validated when an update first runs them
     if type(value) is not str:
         raise MongoError(
             51191,
@@ -454,7 +436,7 @@ def _when_matched(value: Any) -> tuple[str, list[Document] | None]:
 
 
 def not_updated(error: MongoError) -> MongoError:
-    """Return the error of a `$merge` whose update failed: with the likely cause, if it has one."""
+    """Add MongoDB's hint about `_id` and the shard key to an ImmutableField (66) error."""
     if error.code != Code.IMMUTABLE_FIELD:
         return error
     return MongoError(
@@ -465,7 +447,7 @@ def not_updated(error: MongoError) -> MongoError:
 
 
 def check_level(level: Any, stage: str) -> None:
-    """Refuse to write what a linearizable read finds, as MongoDB does."""
+    """Reject read concern `linearizable` for a pipeline that writes, as MongoDB does."""
     if level == "linearizable":
         raise MongoError(
             Code.INVALID_OPTIONS,

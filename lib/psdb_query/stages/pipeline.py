@@ -1,7 +1,4 @@
-"""A compiled pipeline: stages in the order in which they run, after optimisation.
-
-It is immutable: a server may keep and run it many times.
-"""
+"""The compiled pipeline, with dependency analysis and the prefix that a query plan can execute."""
 
 from __future__ import annotations
 
@@ -18,14 +15,13 @@ from psdb_query.stages.table import STAGES
 
 
 class Pipeline(Struct, frozen=True):
-    """A compiled pipeline.
+    """A compiled pipeline. It is immutable, so a server can cache it and run it many times.
 
-    Args:
-        stages: The stages as they run.
-        spec: The specification as it was given.
-        paths: Dotted paths of the source's documents that are read; None for whole documents.
-        context: What it was compiled with.
-
+    Attributes:
+        stages: The optimized stages, in execution order.
+        spec: The specification as the client sent it.
+        paths: The dotted paths that it reads from its input, or None for whole documents.
+        context: The context in which it was compiled.
     """
 
     stages: tuple[Stage, ...]
@@ -35,7 +31,7 @@ class Pipeline(Struct, frozen=True):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """Other collections it touches, as (database, collection), each once, in order."""
+        """The other collections that it accesses, as distinct (database, collection) pairs."""
         return tuple(dict.fromkeys(pair for stage in self.stages for pair in stage.foreign))
 
     @property
@@ -46,16 +42,16 @@ class Pipeline(Struct, frozen=True):
 
     @property
     def source_stage(self) -> Stage | None:
-        """The first stage, if it makes its documents itself (then `run` reads no source)."""
+        """The first stage if it generates its own documents; `run` then ignores `source`."""
         first = self.stages[0] if self.stages else None
         return first if first is not None and STAGES[first.name].source else None
 
     async def run(
         self, source: AsyncIterator[Batch], run: Run, *, skip_stages: int = 0
     ) -> AsyncIterator[Batch]:
-        """Run over batches; the first `skip_stages` stages have been done by the source.
+        """Run the pipeline, omitting the first `skip_stages` stages, which the source has applied.
 
-        When it ends, fails or is closed, the source and all stages' resources are closed too.
+        The source and all stages are closed when the result is exhausted, fails or is closed.
         """
         streams = [source]
         for stage in self.stages[skip_stages:]:
@@ -68,19 +64,19 @@ class Pipeline(Struct, frozen=True):
                 await close(stream)
 
     def serialize(self) -> list[Document]:
-        """Return the optimised stages, as `explain` shows them."""
+        """Return the optimized stages as `explain` shows them."""
         return [stage.serialize() for stage in self.stages]
 
     def wire(self) -> list[Document]:
-        """Return stages that another member compiles (place `internal`) into the same pipeline."""
+        """Return the specification to send to another server, for use with place `internal`."""
         return [spec for stage in self.stages for spec in stage.wire()]
 
     def leading(self) -> Leading:
-        """Tell what of the pipeline's beginning a planner may take over."""
+        """Return the leading stages that the query planner can execute."""
         return _leading(self.stages)
 
     def check_transaction(self) -> None:
-        """Raise 263 if a stage may not run in a transaction."""
+        """Raise OperationNotSupportedInTransaction (263) if a stage is not allowed in one."""
         for stage in self.stages:
             if STAGES[stage.name].in_transaction:
                 continue
@@ -91,16 +87,14 @@ class Pipeline(Struct, frozen=True):
 
 
 class Leading(Struct, frozen=True):
-    """The part of a pipeline that a planner may push into the source.
+    """The leading stages of a pipeline, which the planner can push down into the source query.
 
-    Args:
-        match: The leading `$match` stage (`.filter`, `.spec`), or None.
-        after_match: `skip_stages` for a source that has applied `match`.
-        sort: The leading `$sort` stage (`.sorter`, `.limit`) after it, or None.
-        after_sort: `skip_stages` for a source that gives the documents in that order (and, if
-            the sort has a limit, no more than that many).
-        limit: At most this many documents of the source (after match and sort) are looked at.
-
+    Attributes:
+        match: The leading `$match` stage, or None.
+        after_match: The `skip_stages` value for a source that applies `match`.
+        sort: The `$sort` stage that comes next, or None.
+        after_sort: The `skip_stages` value for a source that also applies the sort and its limit.
+        limit: The most documents that the pipeline consumes after `match` and `sort`, or None.
     """
 
     match: Any
@@ -136,7 +130,7 @@ def _leading(stages: tuple[Stage, ...]) -> Leading:
 
 
 def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
-    """Return the dotted paths that stages read of their source; None for whole documents."""
+    """Return the dotted paths that the stages read from their input, or None for all fields."""
     needed: set[str] = set()
     for stage in stages:
         needed |= stage.reads

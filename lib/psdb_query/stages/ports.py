@@ -1,7 +1,7 @@
-"""What a pipeline asks of its server: yields, other collections, writes, spill, chance.
+"""Interfaces to the server's services for pipelines: other collections, writes and spill files.
 
-The query language does no I/O of its own. Whoever runs a pipeline passes one object that keeps
-`PipelinePorts`; parts that a pipeline does not use are never called.
+The query engine does no I/O itself. The caller of a pipeline supplies an implementation of
+`PipelinePorts`. Methods that a pipeline does not need are never called.
 """
 
 from __future__ import annotations
@@ -22,100 +22,99 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 Batch: TypeAlias = list[Document]
-"""Documents on their way through a pipeline: never empty, never changed by who did not make it.
+"""Documents passed between stages. A batch is never empty, and only its creator may modify it.
 
-A batch that is a `MetaBatch` has metadata beside its documents (see `psdb_query.stages.meta`).
+A `MetaBatch` also carries metadata; see `psdb_query.stages.meta`.
 """
 
 
 class ForeignSource(Protocol):
-    """Another collection or view (resolved by the server), as `$lookup` and the like read it."""
+    """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`."""
 
     def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a compiled pipeline over it; `env` holds the variables the pipeline reads."""
+        """Run a compiled pipeline over the collection, with the variables in `env`."""
         ...
 
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> Batch | None:
-        """Fetch by index all documents whose `path` may equal (as a match does) one of `values`.
+        """Use an index to fetch the documents that match `{path: {$in: values}}`.
 
-        None means that no index of this collation serves, and the caller scans. More documents
-        than asked for do no harm; none may be given twice.
+        The result may include other documents, but no duplicates. None means that there is no
+        suitable index with this collation, and the caller must scan the collection.
         """
         ...
 
 
 class SpillFile(Protocol):
-    """Temporary storage of one blocking stage, gone when it is closed."""
+    """A temporary file of one blocking stage, which is deleted when it is closed."""
 
     async def append(self, data: bytes) -> int:
-        """Add bytes at the end; return their offset."""
+        """Append data and return its offset."""
         ...
 
     async def read(self, offset: int, size_bytes: int) -> bytes:
-        """Read back what was appended there."""
+        """Read data that was appended earlier."""
         ...
 
     async def close(self) -> None:
-        """Give the space back; called once, also when the pipeline is abandoned."""
+        """Delete the file. Called exactly once, even if the pipeline is abandoned."""
         ...
 
 
 class MergePorts(Protocol):
-    """What `$merge` asks of its server."""
+    """The server's services for `$merge`."""
 
     async def merge_key(self, target: MergeTarget) -> MergeKey:
-        """Find by what documents are the same; raise 51183 without a unique index for that."""
+        """Resolve the `on` fields. Raises error 51183 if they have no unique index."""
         ...
 
     async def merge(
         self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
     ) -> MongoError | None:
-        """Write one batch as `MergeTarget.statements` says; return the first statement's error."""
+        """Execute `target.statements` for a batch and return the first write error, if any."""
         ...
 
-    def new_object_id(self) -> ObjectId:
-        """Make a fresh ObjectId."""
-        ...
+    def new_object_id(self) -> ObjectId: ...
 
 
 class PipelinePorts(MergePorts, Protocol):
-    """The server as one running pipeline sees it."""
+    """The server's services for one pipeline execution."""
 
     async def checkpoint(self, documents: int) -> None:
-        """Count documents worked on; yield now and then; raise when killed or out of time."""
+        """Record progress and yield periodically. Raises on a kill or a timeout."""
         ...
 
     async def apply(self, work: Callable[[], T]) -> T:
-        """Do work that calls scripts away from the loop; used when `Run.scripted`."""
+        """Run work that calls JavaScript off the event loop. Used if `Run.scripted` is true."""
         ...
 
     def foreign(self, database: str, collection: str) -> ForeignSource:
-        """Open another collection or view; one that does not exist is empty."""
+        """Open another collection or view. A nonexistent one is treated as empty."""
         ...
 
     def source(
         self, name: str, spec: Any, database: str, collection: str | None
     ) -> AsyncIterator[Batch]:
-        """Produce the documents of a stage that reads the server itself (`$collStats`, …)."""
+        """Produce the documents of a stage that reports server state, such as `$collStats`."""
         ...
 
     async def out(self, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
-        """Replace the target collection by the documents, atomically at the end."""
+        """Collect the documents, then atomically replace the target collection with them."""
         ...
 
     def geo_key(self, database: str, collection: str, key: str | None) -> str:
-        """Return the field whose geospatial index answers a `$geoNear`; `key` if it has one.
+        """Return the field whose geospatial index serves a `$geoNear`; this is `key` if given.
 
-        Raises 27 IndexNotFound (no such index), 2 or 27 when there is more than one to choose.
+        Raises IndexNotFound (27) if there is no such index, and BadValue (2) or IndexNotFound (27)
+        if the choice is ambiguous.
         """
         ...
 
     def spill(self) -> SpillFile:
-        """Open temporary storage."""
+        """Create a temporary file."""
         ...
 
     def random(self) -> float:
-        """Return a float in [0, 1)."""
+        """Return a random float in [0, 1)."""
         ...

@@ -1,4 +1,4 @@
-"""`$redact`: prune documents and sub-documents by an expression over each of them."""
+"""The `$redact` stage, which prunes documents and subdocuments according to an expression."""
 
 from __future__ import annotations
 
@@ -13,12 +13,10 @@ from psdb_query.stages.model import EVERYTHING, REPLACED, Modified, Stage, Stage
 from psdb_query.stages.ports import Batch
 
 _DECISIONS: Final = {"DESCEND": "descend", "KEEP": "keep", "PRUNE": "prune"}
-"""The variables that only this stage has, and what they stand for."""
+"""The values of the system variables that exist only in this stage."""
 
 
 class RedactStage(Transform):
-    """Documents without the parts that the expression prunes."""
-
     name = "$redact"
     reads = EVERYTHING
 
@@ -27,7 +25,6 @@ class RedactStage(Transform):
         self.expression = expression
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        """Redact each document."""
         result = []
         for doc in batch:
             kept = self._redact(doc, {**env, **_DECISIONS, "ROOT": doc})
@@ -36,7 +33,7 @@ class RedactStage(Transform):
         return result
 
     def _redact(self, doc: Document, env: Env) -> Any:
-        """Decide on one document; MISSING when it is pruned."""
+        """Redact a document or subdocument. Return MISSING if it is pruned."""
         decision = self.expression.evaluate(doc, env)
         if decision == "keep":
             return doc
@@ -65,11 +62,9 @@ class RedactStage(Transform):
         return value
 
     def modified(self) -> Modified:
-        """Any field may be gone."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$redact": self.spec}
 
 

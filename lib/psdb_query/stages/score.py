@@ -1,4 +1,4 @@
-"""`$score`: a number beside each document, which `{$meta: "score"}` reads."""
+"""The `$score` stage, which computes the metadata that `{$meta: "score"}` reads."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NORMALIZATIONS: Final[dict[str, Document]] = {
     "none": {"$set": {"score": "$raw"}},
     "sigmoid": {"$set": {"score": {"$sigmoid": "$raw"}}},
 }
-"""The stages that make the field `score` of the field `raw`."""
+"""For each normalization, the stage that computes the field `score` from the field `raw`."""
 
 _FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "normalization": ("string",),
@@ -32,16 +32,15 @@ _FIELDS: Final[dict[str, tuple[str, ...]]] = {
 
 
 class UnwrapStage(Stage):
-    """Of each `{doc, score, details}` gives `doc`, with the other two as its metadata.
+    """Turns each wrapper `{doc, score, details}` into `doc` with the score as metadata.
 
-    Scores are computed by ordinary stages on such wrappers, where no field meets a user's.
+    Ordinary stages compute scores on such wrappers, whose fields cannot collide with a user's.
     """
 
     name = "$_internalUnwrapScore"
     reads = EVERYTHING
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Unwrap batch by batch; other metadata stay."""
         async for batch in source:
             await run.ports.checkpoint(len(batch))
             before = batch.meta if type(batch) is MetaBatch else [{}] * len(batch)
@@ -49,11 +48,9 @@ class UnwrapStage(Stage):
             yield MetaBatch((row["doc"] for row in batch), metas)
 
     def modified(self) -> Modified:
-        """Make new documents."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {self.name: {}}
 
 
@@ -71,7 +68,7 @@ def _metadata(wrapper: Document) -> Document:
 
 
 def unwrapped(stages: list[Document], context: StageContext) -> list[Stage]:
-    """Compile stages that end with wrappers, and take those off."""
+    """Compile stages that output wrappers, and append the stage that unwraps them."""
     pipeline = context.compile(
         stages,
         context.expressions,
@@ -85,7 +82,7 @@ def unwrapped(stages: list[Document], context: StageContext) -> list[Stage]:
 
 
 def chosen(choices: Mapping[str, Any], name: str, field: str) -> Any:
-    """Return what a word stands for; 2 for an unknown one."""
+    """Look up an enumeration value. Raises BadValue (2) if it is unknown."""
     if name not in choices:
         raise MongoError(
             Code.BAD_VALUE, f"Enumeration value '{name}' for field '{field}' is not a valid value."

@@ -1,4 +1,4 @@
-"""`$setWindowFields`: fields computed from the neighbours of a document in its partition."""
+"""The `$setWindowFields` stage, which evaluates window functions over sorted partitions."""
 
 from __future__ import annotations
 
@@ -24,15 +24,14 @@ from psdb_query.windows.core import Partition, WindowFunction, compile_window_fu
 
 
 class SetWindowFieldsStage(Stage):
-    """Documents, sorted by partition and `sortBy` before, with fields added.
+    """Adds the results of window functions to input that is sorted by partition and `sortBy`.
 
     Args:
-        spec: The specification as it was given.
-        partition_by: The partition's expression, or None for one partition.
-        sorter: The order within partitions, or None.
-        sort_path: The expression of its first path.
-        output: Dotted path → function.
-
+        spec: The specification as the client sent it.
+        partition_by: The partition expression, or None for a single partition.
+        sorter: The order within a partition, or None.
+        sort_path: The expression for the first `sortBy` path.
+        output: The window function of each dotted output path.
     """
 
     name = "$setWindowFields"
@@ -61,7 +60,7 @@ class SetWindowFieldsStage(Stage):
         self.reads = frozenset(reads)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Collect a partition, compute, give it out, and on to the next."""
+        """Buffer, evaluate and output one partition at a time."""
         current = _Current(self, run)
         try:
             async for batch in source:
@@ -79,7 +78,7 @@ class SetWindowFieldsStage(Stage):
             await current.buffer.close()
 
     def _split(self, batch: Batch, env: Env) -> Iterator[tuple[Any, Batch]]:
-        """Cut a batch where the partition changes."""
+        """Split a batch at partition boundaries."""
         if self.partition_by is None:
             yield None, batch
             return
@@ -100,16 +99,14 @@ class SetWindowFieldsStage(Stage):
         return (key_of(partition_value(self.partition_by, doc, env), self.collation),)
 
     def modified(self) -> Modified:
-        """Set the output fields."""
         return written(*self.output)
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$setWindowFields": self.spec}
 
 
 def partition_value(expr: Expr, doc: Document, env: Env) -> Any:
-    """Return the value a document is partitioned by: missing is null, an array an error."""
+    """Return a document's partition value. Missing counts as null, and an array is an error."""
     value = expr.evaluate(doc, env)
     if type(value) is list:
         raise MongoError(Code.TYPE_MISMATCH, "Cannot 'partitionBy' an expression of type array")
@@ -117,7 +114,7 @@ def partition_value(expr: Expr, doc: Document, env: Env) -> Any:
 
 
 class _Current:
-    """The partition that is being collected."""
+    """The documents and function inputs of the current partition."""
 
     def __init__(self, stage: SetWindowFieldsStage, run: Run) -> None:
         self.stage = stage
@@ -138,7 +135,6 @@ class _Current:
         self.metas: list[dict[str, Any]] | None = None
 
     async def add(self, batch: Batch) -> None:
-        """Take documents of the partition."""
         if type(batch) is MetaBatch:
             for doc, meta in zip(batch, batch.meta, strict=True):
                 self._evaluate([doc], {**self.run.env, META: meta})
@@ -162,7 +158,7 @@ class _Current:
             partition.sort_keys += [stage.sorter.key(doc, env) for doc in batch]
 
     async def results(self) -> AsyncIterator[Batch]:
-        """Compute the functions and give the documents out; then be empty."""
+        """Evaluate the window functions, yield the documents and reset the buffer."""
         functions = self.stage.output.values()
         results = [
             function.compute(column, self.partition)
@@ -193,7 +189,7 @@ class _Current:
 
 
 def assign(value: Any, parts: tuple[str, ...], new: Any) -> Any:
-    """Return a copy with the value at a path, in each element where an array is met."""
+    """Return a copy with the value set at a path, in every element of any array on the path."""
     if not parts:
         return new
     if type(value) is list:
@@ -255,7 +251,7 @@ def _check_conflicts(paths: list[str]) -> None:
 def _sort_before(
     partition: Expr | None, spec: Any, sorter: Sorter | None, ctx: CompileContext
 ) -> SortStage | None:
-    """Return the sort by partition and `sortBy`, if there is anything to sort by."""
+    """Return the implied sort by partition and `sortBy`, or None if there is no sort key."""
     parts = () if sorter is None else sorter.parts
     keys: Document = {} if sorter is None else dict(sorter.spec)
     if partition is not None:

@@ -1,4 +1,4 @@
-"""`$project`, `$addFields`, `$set`, `$unset`, `$replaceRoot`, `$replaceWith`."""
+"""Projection stages: `$project`, `$addFields`, `$set`, `$unset`, `$replaceRoot`, `$replaceWith`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from psdb_query.stages.ports import Batch
 
 
 class ShapeStage(Transform):
-    """A projection of each document: `$project`, `$addFields`, `$set`, `$unset`."""
+    """`$project`, `$addFields`, `$set` or `$unset`."""
 
     def __init__(self, name: str, spec: Any, projection: Projection) -> None:
         self.name = name
@@ -39,23 +39,19 @@ class ShapeStage(Transform):
         self._flat = _flat(projection, leaves)
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        """Project each document."""
         if self._flat is not None:
             return self._flat(batch, env)
         apply = self.projection.apply
         return [apply(doc, env) for doc in batch]
 
     def modified(self) -> Modified:
-        """Tell what is computed, dropped, kept and renamed."""
         return self._modified
 
     @property
     def one_to_one(self) -> bool:
-        """One for one."""
         return True
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {self.name: self.spec}
 
 
@@ -73,7 +69,7 @@ def tree_leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]
 def _flat(
     projection: Projection, leaves: list[tuple[str, tree.Leaf]]
 ) -> Callable[[Batch, Env], Batch] | None:
-    """Return the projection of a batch where only top-level fields are kept, dropped or set."""
+    """Compile a fast path for a projection of top-level fields only; otherwise return None."""
     kept: set[str] = set()
     dropped: set[str] = set()
     columns: list[tuple[str, Values]] = []
@@ -131,7 +127,7 @@ def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> Mo
 
 
 class ReplaceRootStage(Transform):
-    """A new document, the value of an expression, for each document."""
+    """`$replaceRoot` or `$replaceWith`: replaces each document with the value of an expression."""
 
     closed = True
 
@@ -142,7 +138,6 @@ class ReplaceRootStage(Transform):
         self.name = "$replaceRoot"
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        """Replace each document."""
         evaluate = self.expression.evaluate
         result = [evaluate(doc, env) for doc in batch]
         for doc, made in zip(batch, result, strict=True):
@@ -156,16 +151,13 @@ class ReplaceRootStage(Transform):
         return result
 
     def modified(self) -> Modified:
-        """Nothing stays where it was."""
         return REPLACED
 
     @property
     def one_to_one(self) -> bool:
-        """One for one."""
         return True
 
     def serialize(self) -> Document:
-        """Return the stage in its long form."""
         return {"$replaceRoot": {"newRoot": self.spec}}
 
 

@@ -1,4 +1,4 @@
-"""`$limit`, `$skip` and `$sample`."""
+"""The `$limit`, `$skip` and `$sample` stages."""
 
 from __future__ import annotations
 
@@ -19,8 +19,6 @@ from psdb_query.stages.ports import Batch
 
 
 class LimitStage(Stage):
-    """The first `count` documents."""
-
     name = "$limit"
 
     def __init__(self, count: int) -> None:
@@ -31,7 +29,7 @@ class LimitStage(Stage):
         source: AsyncIterator[Batch],
         run: Run,  # noqa: ARG002 -- nothing to count
     ) -> AsyncIterator[Batch]:
-        """Stop reading as soon as there are enough."""
+        """Stop reading the source as soon as the limit is reached."""
         left = self.count
         async for batch in source:
             if len(batch) < left:
@@ -42,20 +40,16 @@ class LimitStage(Stage):
             return
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$limit": Int64(self.count)}
 
 
 class SkipStage(Stage):
-    """All but the first `count` documents."""
-
     name = "$skip"
 
     def __init__(self, count: int) -> None:
         self.count = count
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Drop the first ones."""
         left = self.count
         async for batch in source:
             await run.ports.checkpoint(len(batch))
@@ -66,15 +60,14 @@ class SkipStage(Stage):
             left = 0
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$skip": Int64(self.count)}
 
 
 class SampleStage(Stage):
-    """`size` random documents, each equally likely, in random order.
+    """Selects `size` documents uniformly at random and returns them in random order.
 
-    The half on a shard (`partial`) gives `{r: random number, d: document}`, so that the merging
-    half can choose among the shards' samples as if it had drawn itself.
+    On a shard (`partial`), it outputs `{r: random key, d: document}`. The merging stage selects by
+    the same keys, so the result is a uniform sample of the whole collection.
     """
 
     name = "$sample"
@@ -85,11 +78,11 @@ class SampleStage(Stage):
         self.merging = merging
 
     def halves(self) -> tuple[SampleStage, SampleStage]:
-        """Return the half for each shard and the half that merges."""
+        """Return the shard stage and the merging stage."""
         return SampleStage(self.size, partial=True), SampleStage(self.size, merging=True)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Keep those with the least random numbers."""
+        """Reservoir sampling: keep the documents with the smallest random keys."""
         random, size = run.ports.random, self.size
         kept: list[tuple[float, int, Document, dict[str, Any]]] = []
         number = 0
@@ -118,7 +111,6 @@ class SampleStage(Stage):
             yield part
 
     def serialize(self) -> Document:
-        """Return the stage."""
         spec: Document = {"size": Int64(self.size)}
         if self.partial:
             spec["$willBeMerged"] = True
@@ -128,9 +120,9 @@ class SampleStage(Stage):
 
 
 def parse_count(name: str, value: Any) -> int:
-    """Return a non-negative 64-bit integer of any numeric type.
+    """Parse a non-negative 64-bit integer from any numeric type.
 
-    Raises 9 FailedToParse with the message of MongoDB's integer parser.
+    Raises FailedToParse (9) with the message of MongoDB's integer parser.
     """
     if not is_number(value):
         raise MongoError(Code.FAILED_TO_PARSE, f"Expected a number in: {name}: {text_of(value)}")

@@ -1,7 +1,4 @@
-"""Errors of expressions as MongoDB's slot-based engine tells them.
-
-It runs the leading `$group`s of a pipeline, and has codes and messages of its own there.
-"""
+"""The expression errors of MongoDB's slot-based execution engine (SBE); see `sbe`."""
 
 from __future__ import annotations
 
@@ -243,8 +240,8 @@ ROWS: Final = (
     (5733415, "$mod", 4848403, "can't {name} by zero"),
     (6045000, "$dateSubtract", 7157907, "invalid {name} 'amount' argument value"),
 )
-"""`(code elsewhere, operators, code, message)`.
+"""Rows of `(classic engine's code, operators, SBE code, SBE message)`.
 
-In a message `{name}` is the operator, `{plain}` the operator without `$`, and `{text}` the
-message elsewhere, up to where it begins to describe the value.
+In a message, `{name}` is the operator, `{plain}` is the operator without `$`, and `{text}` is the
+classic engine's message up to its description of the offending value.
 """

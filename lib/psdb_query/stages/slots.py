@@ -1,7 +1,8 @@
-"""The part of a pipeline that MongoDB runs in its slot-based engine, which answers otherwise.
+"""Emulation of the visible differences of MongoDB's slot-based execution engine (SBE).
 
-These are the `$group`s and `$lookup`s at the beginning, behind what its query planner takes over.
-Expressions have other errors there, and a few values change on their way to the stages behind.
+MongoDB runs the `$group` and `$lookup` stages that directly follow the query plan in SBE, and all
+other stages in its classic engine. In SBE, expressions raise different errors, and a few values
+change type when they are passed on to a classic stage.
 """
 
 from __future__ import annotations
@@ -36,19 +37,19 @@ _ELSEWHERE: Final = frozenset(
         "$toObjectId", "$toString", "$toUUID", "$type", "$unsetField", "$zip",
     )
 )  # fmt: skip
-"""Expressions that the engine has not: a group with one of them runs in the other one."""
+"""Expressions that SBE does not support. A `$group` that uses one runs in the classic engine."""
 _ACCUMULATORS_ELSEWHERE: Final = frozenset(("$accumulator", "$median", "$percentile"))
 _FILTERS_ELSEWHERE: Final = (
     tree.Bits, tree.GeoIntersects, tree.GeoWithin, tree.JsonSchema, tree.Near, tree.Where,
 )  # fmt: skip
 _PLANNED: Final = ("$match", "$sort", "$skip", "$limit", "$project")
-"""What may stand before the first group, each as often as it likes and in this order."""
+"""The stages that may precede the first `$group`: in this order, each any number of times."""
 _N_CODES: Final = frozenset((31109, 5787902, 5787903, 5787908))
 _ENDS: Final = (", found", ", but ", "; value")
 
 
 def mark(stages: list[Stage]) -> None:
-    """Let the groups that belong to the engine answer as it does."""
+    """Make the `$group` stages that MongoDB would run in SBE behave as they do there."""
     if not any(isinstance(stage, GroupStage) for stage in stages):
         return
     at = _planned(stages)
@@ -70,7 +71,7 @@ def mark(stages: list[Stage]) -> None:
 
 
 def _planned(stages: list[Stage]) -> int | None:
-    """Return where the first group may stand, None if the engine does not run the pipeline."""
+    """Return the position of the first stage after the query plan, or None if SBE is not used."""
     kinds = iter(_PLANNED)
     kind = next(kinds)
     for at, stage in enumerate(stages):
@@ -88,7 +89,7 @@ def _planned(stages: list[Stage]) -> int | None:
 
 def _filters_here(filter_: Filter) -> bool:
     if len(filter_.spec) == 1 and type(filter_.spec.get("_id", {})) is not dict:
-        return False  # a look-up by _id has a way of its own
+        return False  # MongoDB's fast path for `_id` lookups does not use SBE
     return not any(isinstance(node, _FILTERS_ELSEWHERE) for node in walk(filter_.tree))
 
 
@@ -98,7 +99,7 @@ def _is_here(stage: GroupStage) -> bool:
 
 
 def _operators(stage: GroupStage) -> Iterator[str]:
-    """Give the names of all operators in a group's expressions."""
+    """Yield the names of all operators in a group's expressions."""
     left = [stage.key.spec, *(one.argument for one in stage.accumulators.values())]
     while left:
         value = left.pop()
@@ -131,7 +132,7 @@ def _translator(stage: GroupStage) -> Callable[[MongoError], MongoError]:
 
 
 def _beginning(message: str) -> str:
-    """Return a message without the value that it shows."""
+    """Return an error message without the trailing description of the offending value."""
     return message[: min((at for end in _ENDS if (at := message.find(end)) >= 0), default=None)]
 
 
@@ -139,7 +140,7 @@ _CHANGED: Final = frozenset((Code, MaxKey, MinKey))
 
 
 def _hand_over(batch: Batch) -> Batch:
-    """Return groups as the stages behind see them."""
+    """Convert values as SBE does when it passes groups to a classic stage."""
     return [
         doc if _CHANGED.isdisjoint(_kinds(doc)) else {n: _handed_over(v) for n, v in doc.items()}
         for doc in batch

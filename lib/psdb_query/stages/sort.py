@@ -1,4 +1,4 @@
-"""`$sort`, with the limit that follows it."""
+"""The `$sort` stage: an in-memory sort, a top-k sort or an external merge sort."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from psdb_query.stages.spilling import Record, Runs, refuse_spilling
 
 
 class SortStage(Stage):
-    """Documents in order; with `limit`, the first so many of them.
+    """Sorts documents and, with `limit`, keeps only the first ones.
 
-    `implied` marks a sort that the stage behind it asks for (`$setWindowFields`, `$densify`):
-    another member makes it again when it compiles that stage.
+    `implied` marks a sort that was generated for the next stage (`$setWindowFields` or `$densify`).
+    It is not sent to other servers, which generate it again when they compile that stage.
     """
 
     name = "$sort"
@@ -34,11 +34,10 @@ class SortStage(Stage):
         self.reads = sorter.reads
 
     def with_limit(self, limit: int) -> SortStage:
-        """Return the stage with a limit, the smaller one if it has one."""
+        """Return a copy with the given limit or the existing one, whichever is smaller."""
         return SortStage(self.sorter, limit if self.limit is None else min(limit, self.limit))
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Take everything in, then give it out in order."""
         held = _Held(self.sorter, self.limit, run)
         try:
             async for batch in source:
@@ -50,13 +49,13 @@ class SortStage(Stage):
             await held.runs.close()
 
     def serialize(self) -> Document:
-        """Return the stage, its limit under MongoDB's internal name."""
+        """Return the stage, with an absorbed limit in MongoDB's explain format."""
         if self.limit is not None:
             return {"$sort": {"sortKey": self.sorter.spec, "limit": Int64(self.limit)}}
         return {"$sort": self.sorter.spec}
 
     def wire(self) -> list[Document]:
-        """Return the stage, and its limit as a stage of its own; nothing if it is implied."""
+        """Return `$sort` and any absorbed `$limit`, or nothing for an implied sort."""
         if self.implied:
             return []
         stages: list[Document] = [{"$sort": self.sorter.spec}]
@@ -66,7 +65,7 @@ class SortStage(Stage):
 
 
 class _Held:
-    """What a running sort holds: documents in memory, and runs beyond the limit."""
+    """The state of a running sort: documents in memory and sorted runs spilled to disk."""
 
     def __init__(self, sorter: Sorter, limit: int | None, run: Run) -> None:
         self.sorter = sorter
@@ -159,7 +158,7 @@ class _Held:
 
 
 def _records(sorter: Sorter, docs: Batch, env: Env) -> Iterable[Record]:
-    """Give key and document, the metadata (if any) beside the document."""
+    """Yield the spill record of each document, including its metadata."""
     metas = docs.meta if type(docs) is MetaBatch else None
     for at, (doc, own) in enumerate(zip(docs, envs(docs, env), strict=True)):
         record: Document = {"d": doc}
@@ -176,7 +175,6 @@ def _restore(records: list[Record]) -> Batch:
 
 
 def parse_sort(spec: Any, context: StageContext) -> list[Stage]:
-    """Compile a `$sort`."""
     if type(spec) is dict and not spec:
         raise MongoError(15976, "$sort stage must have at least one sort key")
     return [SortStage(compile_sort(spec, context.expressions))]

@@ -1,4 +1,4 @@
-"""Stages that make their documents themselves: `$documents`, and those the server answers."""
+"""Source stages, which have no input: `$documents` and the stages that report server state."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from psdb_query.stages.specs import check_object
 
 
 class DocumentsStage(Stage):
-    """The documents of an array expression."""
+    """Outputs the elements of an array expression."""
 
     name = "$documents"
     closed = True
@@ -30,7 +30,6 @@ class DocumentsStage(Stage):
         source: AsyncIterator[Batch],  # noqa: ARG002 -- there is none
         run: Run,
     ) -> AsyncIterator[Batch]:
-        """Evaluate the array."""
         found = self.expression.evaluate({}, run.env)
         if type(found) is not list:
             raise MongoError(5858203, "an array is expected")
@@ -46,16 +45,14 @@ class DocumentsStage(Stage):
             yield batch
 
     def modified(self) -> Modified:
-        """Make new documents."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$documents": self.spec}
 
 
 class ServerStage(Stage):
-    """Documents that only the server knows (`PipelinePorts.source`)."""
+    """Outputs the documents that the server produces in `PipelinePorts.source`."""
 
     closed = True
 
@@ -70,15 +67,12 @@ class ServerStage(Stage):
         source: AsyncIterator[Batch],  # noqa: ARG002 -- there is none
         run: Run,
     ) -> AsyncIterator[Batch]:
-        """Ask the server."""
         return run.ports.source(self.name, self.spec, self._database, self._collection)
 
     def modified(self) -> Modified:
-        """Make new documents."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {self.name: self.spec}
 
 
@@ -87,7 +81,7 @@ def _parse_documents(spec: Any, context: StageContext) -> list[Stage]:
 
 
 def _empty(name: str, code: int, message: str) -> Callable[[Any, StageContext], list[Stage]]:
-    """Return the parser of a stage whose specification is `{}`."""
+    """Return the parser for a stage whose specification must be `{}`."""
 
     def parse(spec: Any, context: StageContext) -> list[Stage]:
         if type(spec) is not dict or spec:
@@ -100,7 +94,7 @@ def _empty(name: str, code: int, message: str) -> Callable[[Any, StageContext], 
 def _with_fields(
     name: str, fields: Mapping[str, tuple[str, ...]], code: int = Code.FAILED_TO_PARSE
 ) -> Callable[[Any, StageContext], list[Stage]]:
-    """Return the parser of a stage with typed options; `code` is for what is no object."""
+    """Return the parser for a stage with typed options. A non-object raises error `code`."""
 
     def parse(spec: Any, context: StageContext) -> list[Stage]:
         if type(spec) is not dict:

@@ -1,4 +1,4 @@
-"""Checks of stage specifications whose errors MongoDB makes from a schema (its IDL)."""
+"""Schema validation of stage specifications, with the errors of MongoDB's IDL parser."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from psdb_query.describe import type_name
 def check_object(
     stage: str, spec: Any, fields: Mapping[str, tuple[str, ...]], required: tuple[str, ...] = ()
 ) -> Document:
-    """Check a specification against its fields' types and return it.
+    """Validate the fields of a specification and return it.
 
     Args:
-        stage: The prefix of fields in messages (`$densify`, `$densify.range`).
-        spec: An object (checked by the caller, because the message differs by stage).
-        fields: Name → type names allowed; none for any type.
-        required: Names that must be there.
+        stage: The prefix of field names in messages, such as `$densify.range`.
+        spec: An object. The caller checks its type, because that message differs by stage.
+        fields: The allowed type names of each field. An empty tuple allows any type.
+        required: The names of the required fields.
 
-    Raises 40415 (unknown field), 14 (wrong type), 40414 (missing field).
-
+    Raises:
+        MongoError: IDLUnknownField (40415), TypeMismatch (14), or IDLFailedToParse (40414) for a
+            missing field.
     """
     for name, value in spec.items():
         if name not in fields:
@@ -40,16 +41,13 @@ def check_object(
 def read_object(
     stage: str, spec: Any, fields: Mapping[str, tuple[str, ...]], required: tuple[str, ...] = ()
 ) -> Document:
-    """Check a specification as `check_object` does; a field of a certain type may be null.
-
-    It counts as not given then, and is not in what is returned.
-    """
+    """Like `check_object`, but first drop typed fields that are null, as if not specified."""
     given = {name: one for name, one in spec.items() if one is not None or not fields.get(name)}
     return check_object(stage, given, fields, required)
 
 
 def wrong_type(field: str, value: Any, allowed: tuple[str, ...]) -> MongoError:
-    """Return the error of a field of the wrong type."""
+    """Return the TypeMismatch (14) error for a field."""
     if len(allowed) == 1:
         expected = f"expected type '{allowed[0]}'"
     else:
@@ -61,7 +59,7 @@ def wrong_type(field: str, value: Any, allowed: tuple[str, ...]) -> MongoError:
 
 
 def check_strings(field: str, values: Any) -> list[str]:
-    """Check an array of strings; what is null in it does not count."""
+    """Validate an array of strings and return it without its null elements."""
     for at, value in enumerate(values):
         if type(value) is not str and value is not None:
             raise wrong_type(f"{field}.{at}", value, ("string",))

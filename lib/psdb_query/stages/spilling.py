@@ -1,7 +1,7 @@
-"""Sorted runs in temporary storage: how blocking stages keep within their memory.
+"""Spilling to disk for blocking stages: sorted runs, external merge sort and a document buffer.
 
-A run is a sequence of records (key, document) in the order of the keys, written in chunks of
-about a mebibyte. Merging reads a chunk of each run at a time.
+A run is a sequence of (key, document) records in key order, written in chunks of about 1 MiB. A
+merge holds one chunk of each run in memory.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _KEY: Final = itemgetter(0)
 
 
 def refuse_spilling(what: str, limit_bytes: int) -> MongoError:
-    """Return the error of a stage that is out of memory and may not use the disk."""
+    """Return the error for a stage that exceeds its memory limit without `allowDiskUse`."""
     return MongoError(
         Code.QUERY_EXCEEDED_MEMORY_LIMIT_NO_DISK_USE_ALLOWED,
         f"{what} exceeded memory limit of {limit_bytes} bytes, but did not opt in to external "
@@ -36,7 +36,7 @@ def refuse_spilling(what: str, limit_bytes: int) -> MongoError:
 
 @dataclass(slots=True)
 class Runs:
-    """The runs of one stage in one file; `close` must be called at the end."""
+    """The sorted runs of one stage, stored in one temporary file. The owner must call `close`."""
 
     run: Run
     file: SpillFile | None = None
@@ -46,7 +46,7 @@ class Runs:
         return bool(self.runs)
 
     async def write(self, records: Iterable[Record]) -> None:
-        """Write one run; the records must be in order."""
+        """Write one run. The records must already be sorted."""
         if self.file is None:
             self.file = self.run.ports.spill()
         chunks: list[tuple[int, int]] = []
@@ -70,7 +70,7 @@ class Runs:
         return await self.file.append(data), len(data)
 
     async def merged(self) -> AsyncIterator[list[Record]]:
-        """Give all records in order of their keys; equal ones in the order of the runs."""
+        """Yield all records in key order. Ties go to the earlier run."""
         readers = [self._read(chunks) for chunks in self.runs]
         heap: list[tuple[bytes, int, int, Document]] = []
         buffers: list[list[Record]] = [[] for _ in readers]
@@ -103,7 +103,7 @@ class Runs:
             yield out
 
     async def in_turn(self) -> AsyncIterator[list[Record]]:
-        """Give the records of one run after the other, and forget them."""
+        """Yield the records of all runs in the order written, and discard the runs."""
         runs, self.runs = self.runs, []
         for chunks in runs:
             async for records in self._read(chunks):
@@ -117,14 +117,14 @@ class Runs:
             yield [(bytes(line["k"]), line["d"]) for line in lines]
 
     async def close(self) -> None:
-        """Give the storage back."""
+        """Delete the temporary file."""
         if self.file is not None:
             file, self.file = self.file, None
             await file.close()
 
 
 class ExternalSort:
-    """Records sorted by key, beyond the limit of the memory on disk."""
+    """Sorts records by key, spilling to disk when they exceed the memory limit."""
 
     def __init__(self, what: str, run: Run) -> None:
         self._what = what
@@ -134,7 +134,7 @@ class ExternalSort:
         self._size_bytes = 0
 
     async def add(self, records: list[Record], size_bytes: int) -> None:
-        """Take records that weigh about so much."""
+        """Add records whose estimated total size is `size_bytes`."""
         self._records += records
         self._size_bytes += size_bytes
         if self._size_bytes > self._run.memory_bytes:
@@ -148,7 +148,7 @@ class ExternalSort:
         return records
 
     async def sorted(self) -> AsyncIterator[list[Record]]:
-        """Give all records in order; equal ones as they came."""
+        """Yield all records in stable sorted order."""
         if not self._runs:
             records = self._take()
             for at in range(0, len(records), _OUT_RECORDS):
@@ -161,12 +161,11 @@ class ExternalSort:
             yield merged
 
     async def close(self) -> None:
-        """Give the storage back."""
         await self._runs.close()
 
 
 class DocumentBuffer:
-    """Documents in the order in which they came, beyond the limit of the memory on disk."""
+    """A FIFO buffer of documents that spills to disk when it exceeds the memory limit."""
 
     def __init__(self, run: Run, refuse: MongoError) -> None:
         self._run = run
@@ -176,7 +175,7 @@ class DocumentBuffer:
         self._size_bytes = 0
 
     async def add(self, documents: list[Document], size_bytes: int) -> None:
-        """Append documents that weigh about so much."""
+        """Append documents whose estimated total size is `size_bytes`."""
         self._held += documents
         self._size_bytes += size_bytes
         if self._size_bytes > self._run.memory_bytes:
@@ -186,7 +185,7 @@ class DocumentBuffer:
             self._held, self._size_bytes = [], 0
 
     async def drain(self) -> AsyncIterator[list[Document]]:
-        """Give everything back and be empty again."""
+        """Yield all documents and leave the buffer empty."""
         async for records in self._runs.in_turn():
             yield [doc for _, doc in records]
         held, self._held, self._size_bytes = self._held, [], 0
@@ -195,5 +194,4 @@ class DocumentBuffer:
             yield held[at : at + _OUT_RECORDS]
 
     async def close(self) -> None:
-        """Give the storage back."""
         await self._runs.close()

@@ -1,7 +1,7 @@
-"""`$changeStreamSplitLargeEvent`: cut events that are too large for one document.
+"""The `$changeStreamSplitLargeEvent` stage, which splits oversized events into fragments.
 
-Each fragment holds whole top-level fields of the event and `splitEvent: {fragment, of}`; its
-resume token is the event's with the fragment's number in it.
+Each fragment contains whole top-level fields of the event and `splitEvent: {fragment, of}`. Its
+resume token is the event's token extended with the fragment number.
 """
 
 from __future__ import annotations
@@ -18,19 +18,16 @@ from psdb_query.stages.model import REPLACED, Modified, Stage, StageContext, Tra
 from psdb_query.stages.ports import Batch
 
 _ENVELOPE_BYTES: Final = 1024
-"""Room for what a fragment has besides its fields."""
+"""The space reserved in each fragment for its envelope, such as `splitEvent`."""
 
 
 class SplitLargeEventStage(Transform):
-    """Events, the too large ones in fragments."""
-
     name = "$changeStreamSplitLargeEvent"
 
     def __init__(self, limit_bytes: int = DOCUMENT_BYTES_MAX) -> None:
         self.limit_bytes = limit_bytes
 
     def transform(self, batch: Batch, env: Env) -> Batch:  # noqa: ARG002
-        """Split what has to be."""
         result: Batch = []
         for doc in batch:
             if len(bson_codec.encode(doc)) <= self.limit_bytes:
@@ -70,11 +67,9 @@ class SplitLargeEventStage(Transform):
         ]
 
     def modified(self) -> Modified:
-        """Fields may be elsewhere."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage."""
         return {"$changeStreamSplitLargeEvent": {}}
 
 

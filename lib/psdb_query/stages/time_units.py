@@ -1,4 +1,4 @@
-"""Units of time in windows and ranges."""
+"""Time units for window bounds and `$densify` ranges."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ MILLISECONDS: Final = {
     "second": 1_000,
     "week": 604_800_000,
 }
-"""Units of fixed length."""
+"""The length of each unit that has a fixed length."""
 
 UNITS: Final = (*MILLISECONDS, "month", "quarter", "year")
 
 
 def check_unit(unit: str) -> str:
-    """Return a unit; 9 FailedToParse for what is none."""
+    """Return the unit. Raises FailedToParse (9) if it is unknown."""
     if unit not in UNITS:
         raise MongoError(Code.FAILED_TO_PARSE, f"unknown time unit value: {unit}")
     return unit

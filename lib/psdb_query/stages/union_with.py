@@ -1,4 +1,4 @@
-"""`$unionWith`: what came, and then the documents of another collection."""
+"""The `$unionWith` stage, which appends the documents of another collection to its input."""
 
 from __future__ import annotations
 
@@ -25,8 +25,6 @@ from psdb_query.stages.specs import read_object
 
 
 class UnionWithStage(Stage):
-    """The documents of the source, then those of a pipeline over another collection."""
-
     name = "$unionWith"
     reads = EVERYTHING
 
@@ -38,12 +36,11 @@ class UnionWithStage(Stage):
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
-        """The collection, and those its pipeline reads."""
+        """The other collection and the collections that the sub-pipeline reads."""
         own = ((self.database, self.collection),) if self.collection else ()
         return own + self.pipeline.foreign
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Give one after the other."""
         async for batch in source:
             yield batch
         if self.collection:
@@ -57,16 +54,15 @@ class UnionWithStage(Stage):
             await close(other)
 
     def modified(self) -> Modified:
-        """Add documents that are what they are."""
         return REPLACED
 
     def serialize(self) -> Document:
-        """Return the stage with its optimised pipeline."""
+        """Return the stage with its optimized sub-pipeline."""
         spec: Document = {"coll": self.collection} if self.collection else {}
         return {"$unionWith": {**spec, "pipeline": self.pipeline.serialize()}}
 
     def wire(self) -> list[Document]:
-        """Return the stage as it was given."""
+        """Return the original specification."""
         return [{"$unionWith": self.spec}]
 
 

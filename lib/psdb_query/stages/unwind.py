@@ -1,4 +1,4 @@
-"""`$unwind`: one document for each element of an array."""
+"""The `$unwind` stage, which outputs one document per array element."""
 
 from __future__ import annotations
 
@@ -18,14 +18,13 @@ from psdb_query.stages.ports import Batch
 
 
 class UnwindStage(Transform):
-    """Documents with the array at `path` replaced by each of its elements in turn.
+    """Replaces the array at `path` with each of its elements in turn.
 
     Args:
-        path: Dotted path without `$`.
-        preserve: Keep documents where there is null, nothing, or an empty array.
-        index: Path that gets the element's position, or None.
-        needed: The only top-level fields that the stages behind look at; None for all.
-
+        path: The dotted path, without `$`.
+        preserve: Whether to keep documents whose value is null, missing or an empty array.
+        index: The path that receives the array index, or None.
+        needed: The top-level fields that later stages read, or None for all fields.
     """
 
     name = "$unwind"
@@ -47,7 +46,6 @@ class UnwindStage(Transform):
         self.reads = frozenset((path,))
 
     def transform(self, batch: Batch, env: Env) -> Batch:  # noqa: ARG002
-        """Unwind each document."""
         if len(self.parts) == 1 and self.index is None:
             if self.needed is not None:
                 return self._transform_needed(batch, self.needed)
@@ -55,7 +53,7 @@ class UnwindStage(Transform):
         return [made for doc in batch for made in self._unwind(doc)]
 
     def _transform_plain(self, batch: Batch) -> Batch:
-        """Unwind a top-level field: the element takes the array's place."""
+        """Fast path for a top-level field without `includeArrayIndex`."""
         name = self.path
         result: Batch = []
         for doc in batch:
@@ -73,11 +71,11 @@ class UnwindStage(Transform):
         return result
 
     def with_needed(self, needed: tuple[str, ...]) -> UnwindStage:
-        """Return the stage that leaves out what nobody looks at."""
+        """Return a copy of the stage that may omit all other top-level fields."""
         return UnwindStage(self.path, preserve=self.preserve, index=self.index, needed=needed)
 
     def _transform_needed(self, batch: Batch, needed: tuple[str, ...]) -> Batch:
-        """Unwind a top-level field into documents of the needed fields only."""
+        """Unwind a top-level field, copying only the needed fields."""
         name = self.path
         others = [field for field in needed if field != name]
         if not others:
@@ -119,19 +117,17 @@ class UnwindStage(Transform):
         return value
 
     def with_index(self, doc: Document, at: int | None) -> Document:
-        """Return the document with the position, if the stage wants it."""
+        """Add the array index to the document if `includeArrayIndex` is set."""
         parts = self._index_parts
         if parts is None:
             return doc
         return set_at(doc, parts, None if at is None else Int64(at))
 
     def modified(self) -> Modified:
-        """Change the path and the index."""
         index = None if self.index is None else self.index.partition(".")[0]
         return Modified(paths=frozenset({self.path} if index is None else {self.path, index}))
 
     def serialize(self) -> Document:
-        """Return the stage."""
         spec: Document = {"path": f"${self.path}"}
         if self.preserve:
             spec["preserveNullAndEmptyArrays"] = True
@@ -141,14 +137,14 @@ class UnwindStage(Transform):
 
 
 def replace_at(doc: Document, parts: tuple[str, ...], value: Any) -> Document:
-    """Return a copy with the value at a path whose documents are all there."""
+    """Return a copy with the value set at a path whose parent documents all exist."""
     if len(parts) == 1:
         return {**doc, parts[0]: value}
     return {**doc, parts[0]: replace_at(doc[parts[0]], parts[1:], value)}
 
 
 def remove_at(doc: Document, parts: tuple[str, ...]) -> Document:
-    """Return a copy without the field at a path whose documents are all there."""
+    """Return a copy without the field at a path that exists."""
     copy = dict(doc)
     if len(parts) == 1:
         del copy[parts[0]]
@@ -158,7 +154,7 @@ def remove_at(doc: Document, parts: tuple[str, ...]) -> Document:
 
 
 def set_at(doc: Any, parts: tuple[str, ...], value: Any) -> Document:
-    """Return a copy with the value at a path; what is no document on the way becomes one."""
+    """Return a copy with the value set at a path, replacing non-documents along the path."""
     if len(parts) >= PATH_PARTS_MAX:
         raise MongoError(5984700, "Field path exceeds path length limit")
     copy = dict(doc) if type(doc) is dict else {}

@@ -1,1 +1,1 @@
-"""Text search: languages, words and their stems, what a search asks for, and scores."""
+"""Full-text search: languages, tokenization and stemming, search string parsing, and scoring."""

@@ -1,6 +1,6 @@
-"""The languages of text search: names, stems, stop words, and what parts words.
+"""The languages of text search, with their stemmers and stop words.
 
-Names are MongoDB's for text indexes of version 3, with the two letters of ISO 639-1 beside them.
+The names are those of MongoDB's text index version 3, and their two-letter ISO 639-1 codes.
 """
 
 from __future__ import annotations
@@ -46,23 +46,22 @@ NAMES: Final[dict[str, str]] = {
     "tr": "turkish",
     "turkish": "turkish",
 }
-"""What a user may call a language (in any case) → its name here; `none` has no stems."""
+"""Maps each accepted name, in lowercase, to the canonical one. `none` disables stemming."""
 
 _STEMS_KEPT: Final = 50_000
 _ALGORITHMS: Final = {"dutch": "dutch_porter"}
-"""Where the library's newest algorithm of a language is not the one that MongoDB has."""
+"""Languages for which MongoDB uses an older algorithm than the stemmer library's default."""
 
 
 class Language(Struct, frozen=True):
-    """A language of text search.
+    """A language for text search.
 
-    Args:
-        name: Its English name, `none` for plain words.
-        stops: Words that are passed over.
-        stem: From a word in lower case to its stem.
-        version: Of the text index. Before 3 only signs of ASCII part words, only its letters have
-            another case, and a letter with a diacritic is another letter.
-
+    Attributes:
+        name: Its English name, or `none` for no stemming and no stop words.
+        stops: Its stop words.
+        stem: Returns the stem of a lowercase word.
+        version: The text index version. Before version 3, only ASCII characters separate words or
+            are case-folded, and diacritics are significant.
     """
 
     name: str
@@ -72,10 +71,10 @@ class Language(Struct, frozen=True):
 
 
 def find_language(name: Any, version: int = 3) -> Language | None:
-    """Return the language of a name, None when there is none of that name."""
+    """Return the language with the given name, or None if it is unknown."""
     if type(name) is not str:
         return None
-    # An index of the first version takes any name: a language that nobody knows has plain words.
+    # Index version 1 accepts any name and treats an unknown language as `none`.
     known = NAMES.get(name.lower(), "none" if version == 1 else None)
     return None if known is None else _language(known, version)
 

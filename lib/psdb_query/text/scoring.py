@@ -1,9 +1,9 @@
-"""Which texts of a document an index looks at, and how much each of their terms counts.
+"""Text index fields: extracting the indexed strings of a document, matching and scoring them.
 
-The score of a term in one text is `weight * frequency * (0.5 * count / total + 0.5)`, where the
-first occurrence adds 1 to the frequency, the second a half, the third a quarter, and so on;
-`count` is how often it occurs, `total` the number of terms of the text. A text that is nothing
-but the term counts a tenth more. A document's score of a term is the sum over its texts.
+A term's score in one string is `weight * frequency * (0.5 * count / total + 0.5)`. `count` is the
+number of occurrences and `total` is the number of terms in the string. The first occurrence adds 1
+to `frequency`, the second 1/2, the third 1/4, and so on. A string that consists of just the term
+scores 10% more. A term's score in a document is the sum over the document's strings.
 """
 
 from __future__ import annotations
@@ -26,13 +26,12 @@ _ALONE: Final = 0.1
 
 
 class TextFields(Struct, frozen=True):
-    """What a text index holds.
+    """The fields and language settings of a text index.
 
-    Args:
-        weights: Path → weight; `$**` is every text of a document.
-        language: Of texts that name none.
-        override: The field that names a document's language.
-
+    Attributes:
+        weights: The weight of each path. `$**` applies to every string in a document.
+        language: The default language.
+        override: The name of the field that specifies a document's language.
     """
 
     weights: dict[str, float]
@@ -40,16 +39,16 @@ class TextFields(Struct, frozen=True):
     override: str
 
     def texts(self, document: Document) -> Iterator[tuple[str, Language, float]]:
-        """Yield every text of a document that is indexed, its language and its weight.
+        """Yield each indexed string of a document with its language and weight.
 
-        Raises MongoError 17261 and 17262 for a language that is no name of one.
+        Raises error 17261 or 17262 if a language override is not a string or is unknown.
         """
         yield from self._walk(document, "", self.language)
 
     def _walk(
         self, document: Document, prefix: str, language: Language
     ) -> Iterator[tuple[str, Language, float]]:
-        if not prefix or language.version > 1:  # what a subdocument says counts since version 2
+        if not prefix or language.version > 1:  # subdocuments can override since version 2
             language = self._language_of(document, language)
         for name, value in document.items():
             if name == self.override:
@@ -74,7 +73,7 @@ class TextFields(Struct, frozen=True):
                     yield from self._value(element, path, weight, leads_on, language)
 
     def _weight(self, path: str) -> tuple[float, bool]:
-        """Return the weight of a path, and whether paths below it have one."""
+        """Return the weight of a path, and whether any path below it is indexed."""
         weights = self.weights
         whole = weights.get(WHOLE)
         weight = weights.get(path, whole or 0)
@@ -104,7 +103,7 @@ class TextFields(Struct, frozen=True):
         return found
 
     def matches(self, document: Document, search: Search) -> bool:
-        """Tell whether a document is what a search asks for."""
+        """Return whether a document matches a search."""
         has_term = False
         negated = set(search.negated)
         positive = set(search.positive)

@@ -1,8 +1,8 @@
-"""What a `$search` asks for: terms, phrases, and what must not be there.
+"""The parser for `$text` search strings: terms, phrases and negations.
 
-Words are looked for one by one, any of them will do. Words within quotation marks are a phrase
-that must be there as it is written (and are looked for as well). A hyphen before a word or a
-phrase negates it, if nothing but a space, or nothing at all, stands before the hyphen.
+A document must contain at least one of the terms. Words in quotation marks form a phrase, which
+must occur verbatim; its words also count as terms. A hyphen negates the following word or phrase if
+it is at the start of the string or follows whitespace.
 """
 
 from __future__ import annotations
@@ -16,16 +16,14 @@ from psdb_query.text.words import fold, is_delimiter, terms, without_marks
 
 @dataclass(slots=True)
 class Search:
-    """A parsed search.
+    """A parsed search string.
 
-    Args:
-        language: Of its words.
-        case_sensitive, marked: Capital letters, diacritics must agree.
-        bounds: Terms that an index is asked for, as it holds them, each once.
-        positive: Terms of which one must be there, as case and marks are compared.
-        negated: Terms that must not be there.
-        phrases, negated_phrases: Parts of a text that must, must not be there.
-
+    Attributes:
+        bounds: The distinct terms to look up, normalized as the index stores them.
+        positive: The terms of which one must occur, preserving case and diacritics if they matter.
+        negated: The terms that must not occur.
+        phrases: The substrings that must occur.
+        negated_phrases: The substrings that must not occur.
     """
 
     language: Language
@@ -39,14 +37,14 @@ class Search:
 
     @property
     def is_plain(self) -> bool:
-        """Every document with an entry under one of `bounds` matches."""
+        """Whether every document that is indexed under a term of `bounds` matches."""
         return not (
             self.negated or self.phrases or self.negated_phrases
             or self.case_sensitive or self.marked
         )  # fmt: skip
 
     def compared(self, text: str) -> str:
-        """Return a text in the form in which phrases are compared."""
+        """Normalize a string for phrase comparison."""
         if not self.case_sensitive:
             text = fold(text, self.language)
         return text if self.marked else without_marks(text, self.language)
@@ -83,7 +81,7 @@ def _extend(found: list[str], more: Iterable[str]) -> None:
 
 
 def _parts(text: str, version: int) -> list[tuple[str, bool, bool]]:
-    """Return pieces of a search: text, whether it is a phrase, whether it is negated."""
+    """Split a search string into `(text, is phrase, is negated)` tokens."""
     found: list[tuple[str, bool, bool]] = []
     at, count = 0, len(text)
     negated, before = False, " "

@@ -1,7 +1,7 @@
-"""Words that text search passes over: each language's articles, pronouns, prepositions, and so on.
+"""Stop word lists for text search: articles, pronouns, prepositions and similar words.
 
-A list a language, in lower case. They hold function words only: leaving a word with a meaning of
-its own out of an index would lose documents.
+There is one lowercase list per language. The lists contain only function words, because omitting a
+content word from an index would make searches miss documents.
 """
 
 from __future__ import annotations
@@ -203,7 +203,7 @@ _SETS: Final[dict[str, frozenset[str]]] = {}
 
 
 def stop_words(language: str) -> frozenset[str]:
-    """Return the words of a language (by its English name); none for one without a list."""
+    """Return the stop words for a language's English name; the set is empty if it has no list."""
     found = _SETS.get(language)
     if found is None:
         found = _SETS[language] = frozenset(_WORDS.get(language, "").split())

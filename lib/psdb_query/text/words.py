@@ -1,4 +1,4 @@
-"""From a text to its terms: words, in lower case, without stop words, marks and endings."""
+"""Text analysis: tokenization, case folding, stop word removal, stemming and diacritic removal."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from psdb_query.text.languages import Language
 _LETTERS = r"[^\p{C}\p{P}\p{S}\p{Z}]"
 _WORD: Callable[[str], list[str]] = regex.compile(rf"(?:{_LETTERS}|_)+").findall
 _ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(rf"(?:{_LETTERS}|[_'])+").findall
-"""What stands between words: punctuation, signs, spaces; English words have apostrophes."""
+"""Punctuation, symbols and whitespace separate words, but English words may have apostrophes."""
 
 
 _ASCII_SIGNS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
@@ -26,24 +26,24 @@ _ASCII_LOWER: Final = {ord(one): one.lower() for one in string.ascii_uppercase}
 
 @lru_cache(maxsize=4096)
 def is_delimiter(character: str, version: int) -> bool:
-    """Tell whether a character stands between words of every language."""
+    """Return whether a character separates words in every language."""
     return not (_OLD_ENGLISH_WORD if is_old(version) else _ENGLISH_WORD)(character)
 
 
 def words(text: str, language: Language) -> list[str]:
-    """Return the words of a text as they are written."""
+    """Split a string into words, without normalizing them."""
     if is_old(language.version):
         return (_OLD_ENGLISH_WORD if language.name == "english" else _OLD_WORD)(text)
     return (_ENGLISH_WORD if language.name == "english" else _WORD)(text)
 
 
 def is_old(version: int) -> bool:
-    """Tell whether words are those of text indexes before version 3."""
+    """Return whether a text index version uses the ASCII-only rules that preceded version 3."""
     return version < 3
 
 
 def fold(text: str, language: Language) -> str:
-    """Return a text in lower case."""
+    """Convert a string to lowercase by the rules of the index version."""
     if text.isascii():
         return text.lower()
     if is_old(language.version):
@@ -52,7 +52,7 @@ def fold(text: str, language: Language) -> str:
 
 
 def without_marks(text: str, language: Language) -> str:
-    """Return a text without diacritics, where they do not count."""
+    """Remove diacritics, unless the index version treats them as significant."""
     if text.isascii() or is_old(language.version):
         return text
     parts = unicodedata.normalize("NFD", text)
@@ -63,14 +63,9 @@ def without_marks(text: str, language: Language) -> str:
 def terms(
     text: str, language: Language, *, case_sensitive: bool = False, marked: bool = False
 ) -> Iterator[str]:
-    """Yield the terms of a text in order.
+    """Yield the stems of a string's words in order, omitting the language's stop words.
 
-    Args:
-        text: The text.
-        language: Whose stop words are passed over and whose endings are cut.
-        case_sensitive: Keep capital letters.
-        marked: Keep diacritics.
-
+    Case and diacritics are removed unless the corresponding flag is set.
     """
     stops, stem = language.stops, language.stem
     for word in words(text, language):

@@ -1,4 +1,4 @@
-"""Updates: modifiers, replacement documents and pipelines, compiled once and applied often."""
+"""Document updates: compilation and application of update operators, replacements and pipelines."""
 
 from psdb_query.updates.update import Update, compile_update
 from psdb_query.updates.upserts import check_id

@@ -1,6 +1,6 @@
-"""The array modifiers: `$push`, `$addToSet`, `$pull`, `$pullAll`, `$pop`.
+"""The array update operators: `$push`, `$addToSet`, `$pull`, `$pullAll` and `$pop`.
 
-Each `make_*` function reads one field of the modifier's document and returns its leaf.
+Each `make_*` function parses one field of the operator's document and returns its leaf node.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Test: TypeAlias = Callable[[Any, Env], bool]
 
 
 class Push(Leaf):
-    """`$push`: insert values, then sort, then cut."""
+    """`$push`: inserts values, then applies `$sort`, then `$slice`."""
 
     __slots__ = ("added", "position", "slice", "sort", "values")
 
@@ -41,7 +41,6 @@ class Push(Leaf):
         self.added = Added(len(values)) if position is None and sort is None else None
 
     def change(self, old: Any, state: State, path: Path) -> Any:
-        """Return the longer, sorted, cut array."""
         if old.__class__ is not list:
             raise MongoError(
                 Code.BAD_VALUE,
@@ -54,7 +53,6 @@ class Push(Leaf):
         return old if len(old) == len(new) and all(map(same, old, new)) else new
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Begin with an empty array."""
         return self._put([])
 
     def _put(self, old: list[Any]) -> list[Any]:
@@ -72,7 +70,7 @@ class Push(Leaf):
 
 
 class AddToSet(Leaf):
-    """`$addToSet`: append the values that no element equals."""
+    """`$addToSet`: appends the values that are not yet in the array."""
 
     __slots__ = ("collation", "keys", "values")
     added = Added(None)
@@ -86,7 +84,6 @@ class AddToSet(Leaf):
         self.collation = collation
 
     def change(self, old: Any, _state: State, path: Path) -> Any:
-        """Append what is not there."""
         if old.__class__ is not list:
             raise MongoError(
                 Code.BAD_VALUE,
@@ -106,12 +103,11 @@ class AddToSet(Leaf):
         return old + fresh if fresh else old
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Begin with the values, each once."""
         return self.values
 
 
 class Pull(Leaf):
-    """`$pull` and `$pullAll`: remove the elements that a test picks."""
+    """`$pull` and `$pullAll`: remove the elements that satisfy a predicate."""
 
     __slots__ = ("test",)
     creates = False
@@ -120,7 +116,6 @@ class Pull(Leaf):
         self.test = test
 
     def change(self, old: Any, state: State, _path: Path) -> Any:
-        """Keep the elements that the test does not pick."""
         if old.__class__ is not list:
             raise MongoError(Code.BAD_VALUE, "Cannot apply $pull to a non-array value")
         test, env = self.test, state.env
@@ -129,7 +124,7 @@ class Pull(Leaf):
 
 
 class Pop(Leaf):
-    """`$pop`: remove the last element, or the first."""
+    """`$pop`: removes the last or the first element."""
 
     __slots__ = ("last",)
     creates = False
@@ -138,7 +133,6 @@ class Pop(Leaf):
         self.last = last
 
     def change(self, old: Any, _state: State, path: Path) -> Any:
-        """Drop one element, if there is one."""
         if old.__class__ is not list:
             raise MongoError(
                 Code.TYPE_MISMATCH,
@@ -149,11 +143,11 @@ class Pop(Leaf):
         return old[:-1] if self.last else old[1:]
 
 
-# Reading the operands.
+# Operand parsing
 
 
 def make_push(_name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$push`: a value, or `{$each, $position, $slice, $sort}`."""
+    """Parse a `$push` operand: a value, or `{$each, $position, $slice, $sort}`."""
     if operand.__class__ is not dict or "$each" not in operand:
         return Push([operand], None, None, None)
     for clause in operand:
@@ -196,7 +190,7 @@ _SORT_FORM: Final = (
 
 
 def make_sorter(spec: Any, collation: Collation | None) -> Sorter:
-    """Read `$sort`: 1 or -1 for whole elements, or `{path: ±1, …}`; raises 2 BadValue."""
+    """Parse `$sort`: 1, -1 or a sort pattern. Raises BadValue (2) if it is invalid."""
     if type(spec) in numeric.RANKS:
         descending = _is_descending(spec)
 
@@ -241,7 +235,7 @@ def _sort_path(name: str) -> Path:
 
 
 def _field(value: Any, path: Path) -> Any:
-    """Follow a path through documents only; what is not there sorts as null."""
+    """Follow a path through subdocuments only. A missing value sorts as null."""
     for name in path:
         if value.__class__ is not dict:
             return None
@@ -250,7 +244,7 @@ def _field(value: Any, path: Path) -> Any:
 
 
 def make_add_to_set(_name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$addToSet`: a value, or `{$each: […]}`."""
+    """Parse an `$addToSet` operand: a value, or `{$each: [...]}`."""
     collation = build.ctx.collation
     if operand.__class__ is not dict or next(iter(operand), "") != "$each":
         return AddToSet([operand], collation)
@@ -269,11 +263,11 @@ def make_add_to_set(_name: str, operand: Any, build: Build) -> Leaf:
 
 
 _PATHLESS: Final = frozenset(("$and", "$comment", "$expr", "$jsonSchema", "$nor", "$or", "$where"))
-"""Operators that make an operand of `$pull` a filter over elements that are objects."""
+"""Operators that make a `$pull` operand a filter on object elements."""
 
 
 def make_pull(_name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$pull`: a value, a condition on elements, or a filter of objects."""
+    """Parse a `$pull` operand: a value, a condition on elements, or a filter on objects."""
     if operand.__class__ is dict:
         first = next(iter(operand), "")
         if not first.startswith("$") or first in _PATHLESS:
@@ -300,7 +294,7 @@ def _equality_test(values: list[Any], collation: Collation | None) -> Test:
 
 
 def make_pull_all(_name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$pullAll`: an array of values."""
+    """Parse a `$pullAll` operand, which is an array of values."""
     if operand.__class__ is not list:
         raise MongoError(
             Code.BAD_VALUE,
@@ -310,7 +304,7 @@ def make_pull_all(_name: str, operand: Any, build: Build) -> Leaf:
 
 
 def make_pop(name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$pop`: 1 for the last element, -1 for the first."""
+    """Parse a `$pop` operand: 1 for the last element or -1 for the first."""
     number = parse_long(name, operand)
     if number not in (1, -1):
         raise MongoError(Code.FAILED_TO_PARSE, f"$pop expects 1 or -1, found: {number}")

@@ -1,4 +1,4 @@
-"""What the parser hands to each modifier: the context and the array filters."""
+"""The context that the update parser passes to each operator's parser."""
 
 from __future__ import annotations
 
@@ -10,13 +10,11 @@ from psdb_query.updates.nodes import ElementTest
 
 @dataclass(slots=True)
 class Build:
-    """One compilation of an operator-style update.
+    """The state of parsing one operator-style update.
 
-    Args:
-        ctx: The compile context.
-        tests: Compiled array filters by identifier.
-        used: Identifiers met in paths.
-
+    Attributes:
+        tests: The compiled array filters, by identifier.
+        used: The identifiers that have occurred in paths.
     """
 
     ctx: CompileContext
@@ -25,10 +23,10 @@ class Build:
 
     @staticmethod
     def is_dynamic(part: str) -> bool:
-        """Tell whether a path part is `$`, `$[]` or `$[identifier]`."""
+        """Return whether a path component is `$`, `$[]` or `$[identifier]`."""
         return part == "$" or is_array_filter(part)
 
 
 def is_array_filter(part: str) -> bool:
-    """Tell whether a path part is `$[]` or `$[identifier]`."""
+    """Return whether a path component is `$[]` or `$[identifier]`."""
     return part.startswith("$[") and part.endswith("]")

@@ -1,7 +1,7 @@
-"""The field modifiers: `$set`, `$unset`, `$inc`, `$mul`, `$min`, `$max`, `$rename`, dates, `$bit`.
+"""The field update operators, such as `$set`, `$unset`, `$inc`, `$min`, `$rename` and `$bit`.
 
-Each `make_*` function reads one field of the modifier's document, `(name, operand, build)`,
-and returns its leaf; it raises MongoDB's parse errors.
+Each `make_*` function parses one field of the operator's document and returns its leaf node, or
+raises MongoDB's parse error.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from psdb_query.updates.nodes import Leaf, Path
 from psdb_query.updates.state import REMOVED, State, dotted, element_text, immutable_id
 
 _SCALARS: Final = (str, int, bool, Int64)
-"""Types whose values are identical when type and value agree."""
+"""Types for which equal values of the same type have identical encodings."""
 
 
 def same(old: Any, new: Any) -> bool:
-    """Tell whether two values are the same BSON, type and bytes."""
+    """Return whether two values have identical BSON encodings."""
     if old is new:
         return True
     if type(old) is not type(new):
@@ -39,7 +39,7 @@ def same(old: Any, new: Any) -> bool:
 
 
 class Set(Leaf):
-    """`$set`: the value, whatever was there."""
+    """`$set`."""
 
     __slots__ = ("value",)
 
@@ -47,43 +47,38 @@ class Set(Leaf):
         self.value = value
 
     def change(self, old: Any, _state: State, _path: Path) -> Any:
-        """Keep the old object when it is the same."""
         return old if same(old, self.value) else self.value
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Give the value."""
         return self.value
 
 
 class SetOnInsert(Set):
-    """`$setOnInsert`: `$set` when an upsert makes the document, otherwise nothing."""
+    """`$setOnInsert`: acts as `$set` when an upsert inserts, and does nothing otherwise."""
 
     __slots__ = ()
 
     def apply(self, old: Any, state: State, path: Path) -> Any:
-        """Act on inserts only."""
         return super().apply(old, state, path) if state.is_insert else old
 
     def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
-        """Refuse a path on inserts only."""
         if state.is_insert:
             super().block(value, state, path, rest)
 
 
 class Unset(Leaf):
-    """`$unset`: the field goes; an element of an array becomes null."""
+    """`$unset`: removes a field, or sets an array element to null."""
 
     __slots__ = ()
     creates = False
     tolerant = True
 
     def change(self, _old: Any, _state: State, _path: Path) -> Any:
-        """Remove."""
         return REMOVED
 
 
 class Arithmetic(Leaf):
-    """`$inc` and `$mul`: a number computed from the old one and the operand."""
+    """`$inc` and `$mul`. A missing field is set to `initial`."""
 
     __slots__ = ("compute", "initial", "name", "operand")
 
@@ -96,7 +91,7 @@ class Arithmetic(Leaf):
         self.initial = initial
 
     def change(self, old: Any, state: State, path: Path) -> Any:
-        """Compute; a result of the same type and value leaves the field untouched."""
+        """Return the result, or `old` itself if its type and value are unchanged."""
         if type(old) not in numeric.RANKS:
             raise MongoError(
                 Code.TYPE_MISMATCH,
@@ -114,7 +109,6 @@ class Arithmetic(Leaf):
         return old if type(old) is type(new) and order.equal(old, new) else new
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Give what the operation makes of nothing."""
         return self.initial
 
 
@@ -123,7 +117,7 @@ def _number_kind(value: Any) -> str:
 
 
 class Bound(Leaf):
-    """`$min` (`sign` -1) and `$max` (1): the value, if it lies beyond the old one."""
+    """`$min` (`sign` is -1) and `$max` (`sign` is 1)."""
 
     __slots__ = ("collation", "sign", "value")
 
@@ -133,17 +127,15 @@ class Bound(Leaf):
         self.collation = collation
 
     def change(self, old: Any, _state: State, _path: Path) -> Any:
-        """Take the value if it is beyond."""
         beyond = order.compare(self.value, old, self.collation) * self.sign > 0
         return self.value if beyond else old
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Give the value."""
         return self.value
 
 
 class CurrentDate(Leaf):
-    """`$currentDate`: the time of the execution."""
+    """`$currentDate`: sets the field to the time of the operation."""
 
     __slots__ = ("timestamp",)
 
@@ -151,12 +143,11 @@ class CurrentDate(Leaf):
         self.timestamp = timestamp
 
     def change(self, old: Any, state: State, path: Path) -> Any:
-        """Set the time."""
         new = self.create(state, path)
         return old if same(old, new) else new
 
     def create(self, state: State, _path: Path) -> Any:
-        """Give the time: the cluster time for a timestamp, where there is one."""
+        """Return the current date, or for a timestamp the cluster time if there is one."""
         now = state.env["NOW"]
         if not self.timestamp:
             return now
@@ -165,19 +156,18 @@ class CurrentDate(Leaf):
 
 
 class RenameSource(Leaf):
-    """The old name of a `$rename`: removed, if it is there."""
+    """The source path of a `$rename`, which is removed if it exists."""
 
     __slots__ = ()
     creates = False
     tolerant = True
 
     def change(self, _old: Any, _state: State, _path: Path) -> Any:
-        """Remove."""
         return REMOVED
 
 
 class RenameTarget(Leaf):
-    """The new name of a `$rename`: takes the value that the old name has in the document."""
+    """The destination path of a `$rename`, which receives the source's original value."""
 
     __slots__ = ("source", "target")
 
@@ -186,21 +176,21 @@ class RenameTarget(Leaf):
         self.target = target
 
     def apply(self, old: Any, state: State, path: Path) -> Any:
-        """Take the value; without one nothing happens."""
+        """Return the source's value, or `old` if the source does not exist."""
         value = self._find(state)
         if value is MISSING:
             return old
         if path[0] == "_id" and old is not MISSING:
-            raise immutable_id(path)  # also by an equal value
+            raise immutable_id(path)  # even if the value is equal
         return value
 
     def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
-        """Refuse the path, unless there is nothing to rename."""
+        """Reject the path, unless the source does not exist."""
         if self._find(state) is not MISSING:
             self._refuse(value, path, rest, state)
 
     def _find(self, state: State) -> Any:
-        """Walk to the old name; arrays on either way are errors."""
+        """Return the source's value. An array on the source or destination path is an error."""
         value: Any = state.original
         array: str | None = None
         for at, name in enumerate(self.source):
@@ -242,7 +232,7 @@ class RenameTarget(Leaf):
 
 
 class Bits(Leaf):
-    """`$bit`: and, or, xor in the order given."""
+    """`$bit`: applies `and`, `or` and `xor` in the order given."""
 
     __slots__ = ("steps",)
 
@@ -250,7 +240,7 @@ class Bits(Leaf):
         self.steps = steps
 
     def change(self, old: Any, state: State, path: Path) -> Any:
-        """Compute; an int with a long gives a long."""
+        """Apply the operations. The result is a long if any operand is."""
         if type(old) not in (int, Int64):
             raise MongoError(
                 Code.BAD_VALUE,
@@ -262,7 +252,6 @@ class Bits(Leaf):
         return old if same(old, new) else new
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Begin with an int of zero bits."""
         return self._compute(0)
 
     def _compute(self, value: Any) -> Any:
@@ -274,32 +263,28 @@ class Bits(Leaf):
         return numeric.whole(bits, widest)
 
 
-# Reading the operands.
+# Operand parsing
 
 
 def make_set(_name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$set`."""
     return Set(operand)
 
 
 def make_set_on_insert(_name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$setOnInsert`."""
     return SetOnInsert(operand)
 
 
 def make_unset(_name: str, _operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$unset`, whose operand means nothing."""
     return Unset()
 
 
 def make_inc(name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$inc`."""
     _check_number("increment", name, operand)
     return Arithmetic("$inc", operand, numeric.add, operand)
 
 
 def make_mul(name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$mul`; a field that is not there becomes a zero of the operand's type."""
+    """Parse a `$mul` operand. A missing field becomes a zero of the operand's type."""
     _check_number("multiply", name, operand)
     return Arithmetic("$mul", operand, numeric.multiply, numeric.multiply(operand, 0))
 
@@ -313,12 +298,10 @@ def _check_number(verb: str, name: str, operand: Any) -> None:
 
 
 def make_min(_name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$min`."""
     return Bound(operand, -1, build.ctx.collation)
 
 
 def make_max(_name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$max`."""
     return Bound(operand, 1, build.ctx.collation)
 
 
@@ -329,7 +312,7 @@ _TYPE_WANTED: Final = (
 
 
 def make_current_date(_name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$currentDate`: a bool, or `{$type: "date" | "timestamp"}`."""
+    """Parse a `$currentDate` operand: a bool, or `{$type: "date" | "timestamp"}`."""
     if type(operand) is bool:
         return CurrentDate(timestamp=False)
     if type(operand) is not dict:
@@ -348,7 +331,7 @@ def make_current_date(_name: str, operand: Any, _build: Build) -> Leaf:
 
 
 def make_rename(name: str, operand: Any, build: Build) -> Leaf:
-    """Read a field of `$rename`; its leaf stands at the new name (see `parse.add_rename`)."""
+    """Parse a `$rename` operand and return the leaf for the destination path."""
     shown = element_text(name, operand)
     source, target = tuple(name.split(".")), tuple(str(operand).split("."))
     if "\0" in operand:
@@ -382,7 +365,7 @@ _BIT_FORM: Final = "{$bit: {field: {and/or/xor: #}}"
 
 
 def make_bit(_name: str, operand: Any, _build: Build) -> Leaf:
-    """Read a field of `$bit`: `{and | or | xor: int or long, …}`."""
+    """Parse a `$bit` operand: `{and | or | xor: <int or long>, ...}`."""
     if type(operand) is not dict:
         raise MongoError(
             Code.BAD_VALUE,

@@ -1,13 +1,12 @@
-"""The tree an operator-style update is compiled to, and its application to a document.
+"""The update tree: the compiled form of an operator-style update, applied by copy-on-write.
 
-The tree mirrors the document: an `ObjectNode` holds a child for each name (sorted as MongoDB
-applies them: numbers by value, others as strings), an `ArrayNode` the children of `$[]` and
-`$[identifier]`, and a `Leaf` is one modifier at the end of a path.
+The tree mirrors the document. An `ObjectNode` has one child per field name, applied in MongoDB's
+order: numeric names by value and others lexicographically. An `ArrayNode` has the children for
+`$[]` and `$[identifier]`. A `Leaf` is one update operator at the end of a path.
 
-`apply(old, state, path)` takes the present value (or MISSING) and returns the new one: the
-same object where nothing changed, `REMOVED` where the field goes. Containers on the way are
-copied when the first change below them happens, so inputs are never changed and untouched
-parts are shared.
+`apply(old, state, path)` takes the current value, or MISSING, and returns the new one. It returns
+the same object if nothing changed and `REMOVED` to delete the field. A container is copied at the
+first change below it, so inputs are never modified and unchanged values are shared.
 """
 
 from __future__ import annotations
@@ -26,17 +25,17 @@ Path: TypeAlias = tuple[str, ...]
 ElementTest: TypeAlias = Callable[[Any, Env], bool]
 
 PADDING_MAX: Final = 1_500_000
-"""The most nulls that one update may add to an array to reach an index."""
+"""The maximum number of nulls with which an update may pad an array to reach an index."""
 _POSITIONS_KEPT: Final = 64
 
 
 class Leaf:
-    """One modifier at the end of a path; operators are subclasses.
+    """Base class of the update operators, each of which applies at the end of one path.
 
-    Class attributes tell how it meets a path that is not there:
-    creates: it creates the field, and a path that cannot be created is an error;
-    tolerant: a path blocked by a scalar or an array is no error either;
-    added: it leaves an array as it was and puts more behind it, as a rule: how many.
+    Attributes:
+        creates: Whether it creates a missing field.
+        tolerant: Whether it ignores a path that a scalar or an array blocks, instead of failing.
+        added: If it normally just appends to an array, the number of elements; a hint for diffs.
     """
 
     __slots__ = ()
@@ -45,21 +44,23 @@ class Leaf:
     added: Added | None = None
 
     def apply(self, old: Any, state: State, path: Path) -> Any:
-        """Return the field's new value."""
         if old is MISSING:
             return self.create(state, path)
         return self.change(old, state, path)
 
     def change(self, old: Any, state: State, path: Path) -> Any:
-        """Return the new value of an existing field; `old` itself if it stays."""
+        """Return the new value of an existing field, or `old` itself if it is unchanged."""
         raise NotImplementedError
 
     def create(self, _state: State, _path: Path) -> Any:
-        """Return the value of a field that is not there yet, or MISSING to leave it so."""
+        """Return the value for a missing field, or MISSING to leave it absent."""
         return MISSING
 
     def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
-        """Meet `value` at `path`, under which `rest` cannot exist: raise 28 or do nothing."""
+        """Handle a `value` at `path` that cannot contain the remaining components `rest`.
+
+        Raises PathNotViable (28) unless the operator is tolerant.
+        """
         if self.tolerant:
             return
         self._refuse(value, path, rest, state)
@@ -77,10 +78,10 @@ class Leaf:
 
 
 class ObjectNode:
-    """Updates below an object, or below an array by numeric names.
+    """Updates to the fields of an object, or to array elements by index.
 
-    `children` maps names to nodes; `positional` is the child of `$`, whose name is known only
-    when a filter has matched.
+    `children` maps names to nodes. `positional` is the child for `$`, whose index is known only
+    after the filter has matched.
     """
 
     __slots__ = ("_cache", "_items", "children", "positional")
@@ -92,7 +93,7 @@ class ObjectNode:
         self._cache: dict[str, tuple[tuple[str, Node], ...]] = {}
 
     def items(self, state: State, path: Path) -> tuple[tuple[str, Node], ...]:
-        """Return names and nodes in the order of application, `$` resolved."""
+        """Return (name, node) pairs in application order, with `$` resolved."""
         items = self._items
         if items is None:
             items = self._items = in_order(self.children)
@@ -119,7 +120,7 @@ class ObjectNode:
         return found
 
     def apply(self, old: Any, state: State, path: Path) -> Any:
-        """Apply the children to the fields (or elements) of `old`."""
+        """Apply the children to the fields or elements of `old`."""
         kind = old.__class__
         if kind is dict:
             return self.apply_fields(old, state, path)
@@ -170,15 +171,15 @@ class ObjectNode:
         return old if new is None else new
 
     def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
-        """Tell all modifiers below, in order, that `value` stands in their way."""
+        """Notify all descendant leaves, in order, that `value` blocks their paths."""
         for name, node in self.items(state, path + rest):
             node.block(value, state, path, (*rest, name))
 
 
 class ArrayNode:
-    """Updates of the elements of an array chosen by `$[]` and `$[identifier]`.
+    """Updates to the array elements that `$[]` and `$[identifier]` select.
 
-    `children` maps identifiers (`""` for all) to nodes, `tests` identifiers to filters.
+    `children` maps identifiers to nodes, with `""` for `$[]`. `tests` maps them to array filters.
     """
 
     __slots__ = ("_items", "_merged", "children", "tests")
@@ -190,7 +191,7 @@ class ArrayNode:
         self._merged: dict[tuple[str, ...], Node] = {}
 
     def apply(self, old: Any, state: State, path: Path) -> Any:
-        """Apply the children to the elements that their filters choose; raises 2 BadValue."""
+        """Apply the children to the selected elements. Raises BadValue (2) for a non-array."""
         if old is MISSING:
             self.block(old, state, path, ())
         if old.__class__ is not list:
@@ -232,7 +233,7 @@ class ArrayNode:
         return merged
 
     def block(self, _value: Any, _state: State, path: Path, rest: Path) -> None:
-        """Raise 2 BadValue: the array has to be there."""
+        """Raise BadValue (2), because an array update requires the array to exist."""
         raise MongoError(
             Code.BAD_VALUE,
             f"The path '{dotted(path + rest)}' must exist in the document "
@@ -244,12 +245,12 @@ Node: TypeAlias = Leaf | ObjectNode | ArrayNode
 
 
 def in_order(children: dict[str, Node]) -> tuple[tuple[str, Node], ...]:
-    """Sort children as MongoDB applies them: numbers by value, others as strings."""
+    """Sort children in MongoDB's order: numeric names by value, others lexicographically."""
     return tuple(sorted(children.items(), key=_name_key))
 
 
 def _name_key(item: tuple[str, Node]) -> tuple[int, int, bytes]:
-    """Return the key of a name: a number without zeros in front is the greater the longer it is."""
+    """Return a name's sort key. Numbers without leading zeros compare by length first."""
     name = item[0].encode("utf-8", "surrogatepass")
     if b"1" <= name[:1] <= b"9":
         return (1, len(name), name)
@@ -266,7 +267,7 @@ def _pad(array: list[Any], index: int) -> None:
 
 
 def merge(left: Node, right: Node, path: Path) -> Node:
-    """Return the node that does both; raises 40 where they meet in a modifier."""
+    """Merge two subtrees. Raises ConflictingUpdateOperators (40) if their paths overlap."""
     if isinstance(left, ObjectNode) and isinstance(right, ObjectNode):
         both = ObjectNode()
         both.children = _merge_children(left.children, right.children, path)
@@ -294,7 +295,7 @@ def _merge_children(left: dict[str, Node], right: dict[str, Node], path: Path) -
 
 
 def has_positional(node: Node) -> bool:
-    """Tell whether `$` occurs anywhere in a tree."""
+    """Return whether the positional operator `$` occurs in the tree."""
     if isinstance(node, Leaf):
         return False
     if isinstance(node, ObjectNode) and node.positional is not None:
@@ -303,7 +304,7 @@ def has_positional(node: Node) -> bool:
 
 
 def places(node: ObjectNode) -> Places:
-    """Return where an update writes; what `$` stands for is left open."""
+    """Return the tree of paths that the update writes, excluding the index for `$`."""
     return {
         name: places(child)
         if isinstance(child, ObjectNode)

@@ -1,4 +1,4 @@
-"""An operator-style update document, read into the tree of `nodes`."""
+"""The parser for operator-style updates, which builds the update tree of `nodes`."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from psdb_query.updates.table import MODIFIERS, Modifier
 def parse_operators(
     spec: Document, ctx: CompileContext, array_filters: list[Document] | None
 ) -> ObjectNode:
-    """Read `{$set: {…}, …}` with its array filters.
+    """Parse an update such as `{$set: {...}}` together with its array filters.
 
-    Raises MongoError: 9 (unknown modifier, operand not an object, unused array filter), 40
-    (conflicting paths), 56 (empty names), 2 and 14 (operands).
+    Raises:
+        MongoError: FailedToParse (9) for an unknown operator, a non-object argument or an unused
+            array filter; ConflictingUpdateOperators (40); EmptyFieldName (56); BadValue (2) or
+            TypeMismatch (14) for an invalid operand.
     """
     build = Build(ctx, parse_array_filters(array_filters or [], ctx))
     root = ObjectNode()
@@ -73,7 +75,7 @@ def _add(root: ObjectNode, modifier: Modifier, field: str, value: Any, build: Bu
 
 
 def split_update_path(field: str) -> Path:
-    """Split a path, refusing empty names (56) and misplaced `$` (2)."""
+    """Split a path. Raises EmptyFieldName (56), or BadValue (2) for a misplaced `$`."""
     if not field:
         raise MongoError(Code.EMPTY_FIELD_NAME, "An empty update path is not valid.")
     path = tuple(field.split("."))
@@ -95,7 +97,7 @@ def split_update_path(field: str) -> Path:
 
 
 def _place(root: ObjectNode, path: Path, make: Any, build: Build) -> None:
-    """Put a leaf at the end of a path, with the nodes that lead there."""
+    """Insert a leaf at the end of a path, creating the intermediate nodes."""
     leaf: Leaf = make()
     node: ObjectNode | ArrayNode = root
     for at, part in enumerate(path[:-1]):
@@ -115,7 +117,7 @@ def _place(root: ObjectNode, path: Path, make: Any, build: Build) -> None:
 
 
 def _child_name(path: Path, at: int, build: Build) -> str:
-    """Return the name under which a part stands in its node; checks array filters."""
+    """Return the child name for a path component, and validate any array filter identifier."""
     part = path[at]
     if not is_array_filter(part):
         return part
@@ -156,13 +158,13 @@ def _conflict(path: Path, count: int) -> None:
     )
 
 
-# Array filters.
+# Array filters
 
 _IDENTIFIER: Final = re.compile(r"[a-z][a-zA-Z0-9]*\Z")
 
 
 def parse_array_filters(specs: list[Document], ctx: CompileContext) -> dict[str, ElementTest]:
-    """Compile array filters by identifier; raises 9 FailedToParse and 2 BadValue."""
+    """Compile array filters by identifier. Raises FailedToParse (9) or BadValue (2)."""
     tests: dict[str, ElementTest] = {}
     for spec in specs:
         name = _identifier_of(spec)
@@ -193,7 +195,7 @@ def _within_array_filter(code: int, message: str) -> MongoError:
 
 
 def _identifier_of(spec: Any) -> str:
-    """Return the one top-level name that a filter tests, `""` if it tests none."""
+    """Return the single top-level field name of an array filter, or `""` if it has none."""
     names: list[str] = []
     _collect_names(spec, names)
     distinct = list(dict.fromkeys(names))

@@ -1,4 +1,4 @@
-"""The stages that an update may be made of, as functions of one document."""
+"""The stages of pipeline-style updates, compiled to functions of one document."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ MakeStage: TypeAlias = Callable[[Any, CompileContext], Stage]
 def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
     """Compile the stages of a pipeline-style update.
 
-    Raises MongoError 14 and 40323 (malformed stage), 40324 (unknown), 72 (not for updates) and
-    those of the stages.
+    Raises InvalidOptions (72) for a stage that is not allowed in an update, and MongoDB's pipeline
+    errors for a malformed or unknown stage.
     """
     stages = []
     for spec in specs:

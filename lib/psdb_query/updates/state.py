@@ -1,4 +1,4 @@
-"""What one application of an update knows, and how its error messages name things."""
+"""The state of applying an update to one document, and helpers for update error messages."""
 
 from __future__ import annotations
 
@@ -16,18 +16,17 @@ class Removed:
 
 
 REMOVED: Final = Removed()
-"""What a modifier returns instead of a new value when the field has to go."""
+"""Returned by an operator in place of a new value to delete the field."""
 
 
 class State:
-    """One application of one update to one document.
+    """The context of applying one update to one document.
 
-    Args:
-        original: The document as it was before the update; never changed.
-        env: Runtime variables (`NOW`, `CLUSTER_TIME`, `let`).
-        position: The array index that `$` stands for, as the filter found it.
-        is_insert: The document is being made by an upsert.
-
+    Attributes:
+        original: The document before the update. It is never modified.
+        env: The runtime variables: `NOW`, `CLUSTER_TIME` and those of `let`.
+        position: The array index for the positional operator `$`.
+        is_insert: Whether an upsert is creating the document.
     """
 
     __slots__ = ("env", "is_insert", "original", "position")
@@ -40,23 +39,22 @@ class State:
 
     @property
     def id_text(self) -> str:
-        """Name the document: `_id: 1`, or `no id`."""
+        """The document's identity for error messages: `_id: 1`, or `no id`."""
         value = self.original.get("_id", MISSING)
         return "no id" if value is MISSING else element_text("_id", value)
 
 
 def element_text(name: str, value: Any) -> str:
-    """Render a field with its value: `a: { b: 1 }`."""
+    """Format a field for an error message, such as `a: { b: 1 }`."""
     return f"{name}: {text_of(value)}"
 
 
 def dotted(path: tuple[str, ...]) -> str:
-    """Join the parts of a path."""
     return ".".join(path)
 
 
 def immutable_id(path: Sequence[str]) -> MongoError:
-    """Return the error for an update that would change `_id`, or the part of it at a path."""
+    """Return the ImmutableField (66) error for an update of `_id` or a path inside it."""
     return MongoError(
         Code.IMMUTABLE_FIELD,
         f"Performing an update on the path '{'.'.join(path)}' would modify the immutable "

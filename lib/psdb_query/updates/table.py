@@ -1,4 +1,4 @@
-"""The update modifiers, one row each."""
+"""The table of update operators, which MongoDB's messages call modifiers."""
 
 from __future__ import annotations
 
@@ -13,12 +13,11 @@ from psdb_query.updates.nodes import Leaf
 
 
 class Modifier(Struct, frozen=True):
-    """A row of the table.
+    """An update operator.
 
-    Args:
-        make: `(field name, operand, build) -> leaf`; raises MongoDB's parse errors.
-        renames: The operand is a second path.
-
+    Attributes:
+        make: Parses a field name and its operand into a leaf, or raises MongoDB's parse error.
+        renames: Whether the operand is a second path.
     """
 
     make: Callable[[str, Any, Build], Leaf]

@@ -1,4 +1,4 @@
-"""`compile_update` and the three kinds of update it returns."""
+"""Compiled updates: operator-style, replacement and pipeline-style. See `compile_update`."""
 
 from __future__ import annotations
 
@@ -25,19 +25,18 @@ Kind: TypeAlias = Literal["operators", "pipeline", "replacement"]
 
 
 class Update:
-    """A compiled update, of one of three kinds.
+    """Base class of compiled updates.
 
     Attributes:
         kind: `"operators"`, `"pipeline"` or `"replacement"`.
-        needs_position: It uses the positional `$`: give `apply` what the filter found.
-        names: Top-level fields it may change; None for the whole document.
-
+        needs_position: Whether it uses the positional operator, so that `apply` needs `position`.
+        names: The top-level fields that it may change, or None for all.
     """
 
     __slots__ = ("_ctx", "names", "needs_position")
     kind: Kind
     along: Along | None = None
-    """Tells where the update writes, for a diff of what it has done (`psdb_base.diff`)."""
+    """Returns the paths that the update writes, as a hint for `psdb_base.diff`."""
 
     def __init__(self, ctx: CompileContext) -> None:
         self._ctx = ctx
@@ -47,48 +46,48 @@ class Update:
     def apply(
         self, doc: Document, env: Env, *, position: str | None = None, is_insert: bool = False
     ) -> Document:
-        """Return the updated document: a new one, or `doc` itself if nothing changes.
+        """Return the updated document, or `doc` itself if nothing changes.
 
         Args:
-            doc: The stored document; it is not changed, and the result may share parts of it.
-            env: Runtime variables; `NOW` is needed.
+            doc: The stored document. It is not modified, but the result may share values with it.
+            env: The runtime variables, which must include `NOW`.
             position: The array index for `$`, from `Filter.match_position`.
-            is_insert: The document is being made by an upsert (`$setOnInsert` acts).
+            is_insert: Whether an upsert is creating the document, which enables `$setOnInsert`.
 
         Raises:
-            MongoError: 66 (`_id` would change), 28, 14, 2 and others as MongoDB has them.
-
+            MongoError: ImmutableField (66) if `_id` would change, or the error of an operator, such
+                as PathNotViable (28) or TypeMismatch (14).
         """
         raise NotImplementedError
 
     def upsert(
         self, filter_: Document | tree.Node, env: Env, new_id: Callable[[], ObjectId]
     ) -> Document:
-        """Return the document that an upsert inserts, `_id` first.
+        """Return the document that an upsert inserts, with `_id` as its first field.
 
         Args:
-            filter_: The filter that matched nothing (a document, or a compiled filter's tree);
-                its equalities give the new document's fields.
-            env: Runtime variables.
-            new_id: Makes an `_id` where neither filter nor update has one.
+            filter_: The filter that matched nothing, as a document or a syntax tree. Its equality
+                conditions provide the initial fields.
+            env: The runtime variables.
+            new_id: Generates an `_id` if neither the filter nor the update has one.
 
         Raises:
-            MongoError: 54 (contradicting equalities), 66, 53 (bad `_id`), 111 (parts of an `_id`
-                for a replacement) and those of `apply`.
-
+            MongoError: NotSingleValueField (54) for conflicting equalities, InvalidIdField (53),
+                NotExactValueField (111) if the filter of a replacement specifies only part of
+                `_id`, and the errors of `apply`.
         """
         doc = upserts.initial_document(filter_, self._ctx, id_only=self.kind == "replacement")
         return upserts.with_id_first(self.apply(doc, env, is_insert=True), new_id)
 
 
 class OperatorUpdate(Update):
-    """`{$set: {…}, …}`."""
+    """An update that consists of operators, such as `{$set: {...}}`."""
 
     __slots__ = ("_root",)
     kind = "operators"
 
     def along(self) -> Places:
-        """Tell where the update writes."""
+        """Return the paths that the update writes."""
         return places(self._root)
 
     def __init__(self, root: ObjectNode, ctx: CompileContext) -> None:
@@ -100,7 +99,7 @@ class OperatorUpdate(Update):
     def apply(
         self, doc: Document, env: Env, *, position: str | None = None, is_insert: bool = False
     ) -> Document:
-        """Apply the modifiers in MongoDB's order of paths."""
+        """Apply the operators in MongoDB's path order."""
         state = State(doc, env, position, is_insert)
         new = self._root.apply_fields(doc, state, ())
         if new is doc:
@@ -114,7 +113,7 @@ class OperatorUpdate(Update):
 
 
 class Replacement(Update):
-    """A whole document in place of the old one, which keeps its `_id`."""
+    """An update that replaces the whole document except for `_id`."""
 
     __slots__ = ("_dollar_name", "_spec")
     kind = "replacement"
@@ -132,7 +131,6 @@ class Replacement(Update):
         position: str | None = None,  # noqa: ARG002
         is_insert: bool = False,  # noqa: ARG002
     ) -> Document:
-        """Replace everything but `_id`."""
         if self._dollar_name is not None:
             raise upserts.dollar_error(self._dollar_name, self._dollar_name)
         return replaced(doc, self._spec)
@@ -140,16 +138,16 @@ class Replacement(Update):
     def upsert(
         self, filter_: Document | tree.Node, env: Env, new_id: Callable[[], ObjectId]
     ) -> Document:
-        """Return the replacement with the filter's `_id`, which has to be given as a whole."""
+        """Return the replacement with the filter's `_id`, which must be specified in full."""
         upserts.check_id_whole(filter_, self._ctx)
         return super().upsert(filter_, env, new_id)
 
 
 class PipelineUpdate(Update):
-    """`[{$set: …}, …]`: stages of an aggregation over the one document.
+    """An update that runs aggregation stages, such as `[{$set: ...}]`, on the document.
 
-    An upsert inserts what the stages make of the filter's equalities, or a document that came with
-    the statement.
+    An upsert runs the stages on the filter's equality fields, unless the statement supplies a
+    document to insert.
     """
 
     __slots__ = ("_constants", "_stages", "_supplied")
@@ -175,7 +173,7 @@ class PipelineUpdate(Update):
         position: str | None = None,  # noqa: ARG002 -- part of the interface
         is_insert: bool = False,  # noqa: ARG002
     ) -> Document:
-        """Run the stages; the result keeps the old `_id`."""
+        """Run the stages. The result keeps the original `_id`."""
         if self._constants:
             env = {**env, **self._constants}
         new = doc
@@ -189,7 +187,7 @@ class PipelineUpdate(Update):
     def upsert(
         self, filter_: Document | tree.Node, env: Env, new_id: Callable[[], ObjectId]
     ) -> Document:
-        """Return the document that an upsert inserts: the one that was supplied, if any."""
+        """Return the supplied document if there is one, otherwise the result of the stages."""
         if self._supplied is not None:
             doc = upserts.initial_document(filter_, self._ctx, id_only=True)
             return upserts.with_id_first(self._supplied.apply(doc, env, is_insert=True), new_id)
@@ -207,15 +205,14 @@ def compile_update(
     """Compile an update.
 
     Args:
-        spec: A document of modifiers, a replacement document, or a pipeline (list of stages).
-        ctx: The compile context; its variables are those of `let`.
-        array_filters: Filters for `$[identifier]`.
-        constants: The `c` field of an update statement: variables for a pipeline.
-        upsert_supplied: An upsert inserts the document `new` of the constants.
+        spec: A document of update operators, a replacement document, or a list of stages.
+        ctx: The compile context, which declares the variables of `let`.
+        array_filters: The filters for `$[identifier]`.
+        constants: The `c` field of an update statement, which holds variables for a pipeline.
+        upsert_supplied: Whether an upsert inserts the constant `new`.
 
     Raises:
-        MongoError: 9 FailedToParse and the parse errors of the modifiers and stages.
-
+        MongoError: FailedToParse (9), or the parse error of an operator or stage.
     """
     supplied = (constants or {}).get("new") if upsert_supplied else None
     if upsert_supplied and type(supplied) is not dict:
@@ -247,10 +244,10 @@ def compile_update(
 
 
 def replaced(doc: Document, new: Document) -> Document:
-    """Return `new` with the `_id` of `doc`, first; `doc` itself when they are the same as given.
+    """Return `new` with the `_id` of `doc` as its first field, or `doc` if both are identical.
 
-    Without `_id`, or with it elsewhere, `new` counts as a change, as it does in MongoDB.
-    Raises MongoError 66 when `new` has another `_id`.
+    As in MongoDB, a replacement that omits or moves `_id` counts as a modification. Raises
+    ImmutableField (66) if `new` has a different `_id`.
     """
     if order.identical(doc, new):
         return doc
@@ -268,7 +265,7 @@ def replaced(doc: Document, new: Document) -> Document:
 
 
 def _check_id_kept(node: Node | None, old: Document, new: Document) -> None:
-    """Raise 66 if an update changed `_id` or a part of it; `node` is what it does to `_id`."""
+    """Raise ImmutableField (66) if `_id` changed. `node` is the update's subtree for `_id`."""
     before = old.get("_id", MISSING)
     after = new.get("_id", MISSING)
     if before is MISSING or after is before:
@@ -281,7 +278,7 @@ def _check_id_kept(node: Node | None, old: Document, new: Document) -> None:
             if after.get(name, MISSING) is not before.get(name, MISSING)
         )
         name, node = next(changed, ("", None))
-        if node is None:  # it was the element of a `$`
+        if node is None:  # the change was made through the positional operator
             break
         if name not in before:
             raise MongoError(
@@ -295,7 +292,7 @@ def _check_id_kept(node: Node | None, old: Document, new: Document) -> None:
 
 
 def _check_dollar_name(name: str, old: Document, new: Document) -> None:
-    """Raise 52 if an update made or replaced a top-level field named like an operator."""
+    """Raise DollarPrefixedFieldName (52) if a top-level `$` field was created or replaced."""
     after = new.get(name, MISSING)
     before = old.get(name, MISSING)
     if after is MISSING or after is before:

@@ -1,4 +1,4 @@
-"""The document an upsert begins with, and how its `_id` is made."""
+"""Upserts: building the initial document from the filter, and generating and validating `_id`."""
 
 from __future__ import annotations
 
@@ -20,17 +20,15 @@ from psdb_query.updates.nodes import Path
 def initial_document(
     filter_: Document | tree.Node, ctx: CompileContext, *, id_only: bool
 ) -> Document:
-    """Return the document that the equalities of a filter describe.
+    """Build a document from the equality conditions of a filter.
 
     Args:
-        filter_: A filter document, or the tree of a compiled one.
-        ctx: The compile context, for a document.
-        id_only: Take `_id` only (a replacement brings everything else).
+        filter_: A filter document or a syntax tree.
+        ctx: The context for compiling a filter document.
+        id_only: Whether to use only `_id`, because a replacement provides the other fields.
 
     Raises:
-        MongoError: 54 NotSingleValueField when equalities contradict each other, 28 when one
-            path runs through another's value.
-
+        MongoError: NotSingleValueField (54) if a path occurs twice or is a prefix of another.
     """
     found: dict[str, Any] = {}
     for path, value in equalities(filter_, ctx):
@@ -49,7 +47,7 @@ def initial_document(
 
 
 def check_id_whole(filter_: Document | tree.Node, ctx: CompileContext) -> None:
-    """Raise 111 if a filter knows a part of `_id`: a replacement puts none together."""
+    """Raise NotExactValueField (111) if the filter of a replacement has a path inside `_id`."""
     for path, _value in equalities(filter_, ctx):
         if path.startswith("_id."):
             raise MongoError(
@@ -59,7 +57,7 @@ def check_id_whole(filter_: Document | tree.Node, ctx: CompileContext) -> None:
 
 
 def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:
-    """Yield `(path, value)` of all equalities that every matching document satisfies."""
+    """Yield `(path, value)` for each equality that every matching document satisfies."""
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
     return _equalities(in_normal_order(node), ctx)
 
@@ -82,7 +80,7 @@ def _not_single(what: str) -> MongoError:
 
 
 def _check_apart(paths: list[str], parts: list[Path]) -> None:
-    """Refuse a path that leads through another one."""
+    """Reject a path that is a prefix of another one."""
     known = dict(zip(parts, paths, strict=True))
     for names, path in zip(parts, paths, strict=True):
         for end in range(1, len(names)):
@@ -98,7 +96,7 @@ def _put(doc: Document, names: Path, value: Any) -> None:
 
 
 def with_id_first(doc: Document, new_id: Callable[[], ObjectId]) -> Document:
-    """Return the document with `_id` as its first field, made if need be, and checked."""
+    """Return the document with a validated or generated `_id` as its first field."""
     if "_id" not in doc:
         return {"_id": new_id(), **doc}
     check_id(doc["_id"])
@@ -108,9 +106,11 @@ def with_id_first(doc: Document, new_id: Callable[[], ObjectId]) -> Document:
 
 
 def check_id(value: Any) -> None:
-    """Raise MongoError if a value cannot be an update's `_id`: 53, or 52 for `$` names in it.
+    """Validate the `_id` of an updated document.
 
-    The names of a DBRef may be there, each behind the one that it needs (55).
+    Raises InvalidIdField (53) for a forbidden type and DollarPrefixedFieldName (52) for a `$`
+    field. DBRef fields are allowed, but raise InvalidDBRef (55) if they are incomplete or out of
+    order.
     """
     kind = type_name(value)
     if kind in ("array", "regex", "undefined"):
@@ -124,7 +124,7 @@ def check_id(value: Any) -> None:
 
 
 def _check_reference(value: Document, names: list[str], at: int) -> None:
-    """Check that a name with a `$` is where a DBRef has it."""
+    """Check that a `$`-prefixed field is a DBRef field in its correct position."""
     name = names[at]
     if name == "$db":
         _check_string(value, name)
@@ -154,7 +154,7 @@ def _bad_reference(message: str) -> MongoError:
 
 
 def dollar_error(name: str, path: str) -> MongoError:
-    """Return the error for a name that begins with `$` where an update may not write one."""
+    """Return the DollarPrefixedFieldName (52) error for a field that an update may not write."""
     return MongoError(
         Code.DOLLAR_PREFIXED_FIELD_NAME,
         f"The dollar ($) prefixed field '{name}' in '{path}' is not allowed in the context of an "
