@@ -1,1 +1,1 @@
-"""Floor 3: OP_MSG, OP_QUERY and OP_COMPRESSED frames, server connections, client channels."""
+"""The MongoDB wire protocol: message framing, compression, the TCP server and client pools."""

@@ -1,8 +1,8 @@
-"""The client's side: requests to another node over a socket, or to one in this process.
+"""Client-side helpers for running commands, and a channel to a server in the same process.
 
-`LocalChannel` has the requests that a `Pool` has: whole OP_MSG messages in, whole replies out.
-Failures of the way there are `MongoError` HostUnreachable and NetworkTimeout; after either the
-request may or may not have had its effect.
+`LocalChannel` has the interface of `ConnectionPool`: it takes whole OP_MSG messages and returns
+whole replies. Transport failures raise HostUnreachable (6) or NetworkTimeout (89). After either,
+the request may or may not have taken effect.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ _FLAGS_OFFSET: Final = 16
 _ERROR_FIELDS: Final = frozenset(
     {"$clusterTime", "code", "codeName", "errmsg", "errorLabels", "ok", "operationTime"}
 )
-"""What an error says of itself, and the times, which whoever passes it on has its own of."""
+"""Reply fields omitted from `MongoError.extra`: standard error fields and per-hop timestamps."""
 
 
 def raise_for(reply: Document) -> Document:
-    """Return a reply that is ok; raise a reply that is not as the MongoError it tells of."""
+    """Return a successful reply, or raise the MongoError that a failed one describes."""
     if reply.get("ok") == 1:
         return reply
     raise error_of(reply)
 
 
 def error_of(reply: Document) -> MongoError:
-    """Make the error of a reply that is not ok."""
+    """Convert an error reply to a MongoError."""
     code = reply.get("code", Code.UNKNOWN_ERROR)
     extra = {name: value for name, value in reply.items() if name not in _ERROR_FIELDS}
     return MongoError(
@@ -55,13 +55,13 @@ async def run_command(
 
 
 class LocalChannel:
-    """Requests handed straight to a server's handler in this process.
+    """Passes requests directly to the handler of a server in this process.
 
-    The handler runs in the task that makes the request: cancelling that cancels the command,
-    and an exception the handler lets escape is raised from `request`.
+    The handler runs in the caller's task, so canceling that task cancels the command, and an
+    unhandled exception in the handler propagates from `request`.
 
-    Each request under way has a connection of its own, as behind a pool of sockets; they are
-    used again. `next_id` numbers them.
+    As with a socket pool, each concurrent request has its own connection, and idle connections are
+    reused. `next_id` allocates their ids.
     """
 
     def __init__(self, handler: Handler, next_id: Callable[[], int]) -> None:
@@ -73,7 +73,7 @@ class LocalChannel:
         self._last_request_id = 0
 
     async def request(self, message: bytes, *, timeout_seconds: float | None = None) -> bytes:
-        """Have the handler answer a whole OP_MSG; see `Pool.request`."""
+        """Pass a whole OP_MSG to the handler; see `ConnectionPool.request`."""
         if self._closed:
             raise MongoError(Code.HOST_UNREACHABLE, "the node in this process was stopped")
         connection = self._idle.pop() if self._idle else LocalConnection(self._next_id())
@@ -97,7 +97,7 @@ class LocalChannel:
     async def command(
         self, db: str, command: Document, *, timeout_seconds: float | None = None
     ) -> Document:
-        """Run a command; see `Pool.command`."""
+        """Run a command; see `ConnectionPool.command`."""
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
 
         def send(message: bytes) -> Awaitable[bytes]:
@@ -106,7 +106,7 @@ class LocalChannel:
         return await run_command(send, self._last_request_id, db, command)
 
     async def close(self) -> None:
-        """Refuse further requests; the node's view is that the connections are lost."""
+        """Reject further requests. The server sees its connections as lost."""
         self._closed = True
         connections = [*self._idle, *self._busy.values()]
         self._idle.clear()
@@ -116,7 +116,7 @@ class LocalChannel:
 
 
 class LocalConnection(Connection):
-    """A client in this process: no socket, no handshake."""
+    """An in-process connection, which has no socket and needs no handshake."""
 
     def __init__(self, connection_id: int) -> None:
         super().__init__(connection_id)

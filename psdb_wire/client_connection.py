@@ -1,4 +1,4 @@
-"""One connection to another node, over which one request goes at a time."""
+"""An outgoing connection to another server, carrying one request at a time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _FLAGS_OFFSET: Final = 16
 
 
 class ClientConnection(asyncio.Protocol):
-    """One socket to a server; `request` must not be called while another is under way."""
+    """One socket to a server. Calls of `request` must not overlap."""
 
     def __init__(self, address: str, lost: Callable[[ClientConnection], None]) -> None:
         self.address = address
@@ -32,11 +32,10 @@ class ClientConnection(asyncio.Protocol):
         self._reply: asyncio.Future[bytes] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport."""
         self._transport = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Hand the reply to the request that waits for it."""
+        """Deliver a complete reply to the waiting request."""
         try:
             messages = self._reader.feed(data)
         except MongoError as error:
@@ -45,19 +44,19 @@ class ClientConnection(asyncio.Protocol):
         for message in messages:
             waiting, self._reply = self._reply, None
             if waiting is None or waiting.done():
-                self.abort()  # nobody asked: what comes next could not be told apart
+                self.abort()  # unsolicited reply: later ones could not be matched to requests
                 return
             waiting.set_result(message)
 
     def eof_received(self) -> None:
-        """End the connection with the server's side of it.
+        """Abort the connection when the server closes its side.
 
-        No reply comes any more, and what was not sent would keep it half open.
+        No reply can arrive now, and unsent data would keep the connection half open.
         """
         self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Fail the request under way."""
+        """Fail the request in flight."""
         self.closed = True
         reason = f": {exc}" if exc else ""
         self._fail(
@@ -72,22 +71,22 @@ class ClientConnection(asyncio.Protocol):
         self.abort()
 
     def abort(self) -> None:
-        """Close at once."""
+        """Close immediately, discarding unsent data."""
         self.closed = True
         self._transport.abort()
 
     def push(self, message: bytes) -> None:
-        """Send a whole message that wants no reply."""
+        """Send a whole message that expects no reply."""
         self._transport.write(message)
 
     def backlog_bytes(self) -> int:
-        """How much was pushed that the other side has not taken yet."""
+        """Return the number of bytes still in the write buffer."""
         return self._transport.get_write_buffer_size()
 
     async def request(self, message: bytes) -> bytes:
-        """Send a whole message and return the whole reply; b"" where none is expected.
+        """Send a whole message and return the whole reply, or b"" if none is expected.
 
-        A request that is cancelled takes its connection with it.
+        Canceling the request closes the connection.
         """
         if self.closed:
             raise MongoError(Code.HOST_UNREACHABLE, f"connection to {self.address} is closed")
@@ -102,7 +101,7 @@ class ClientConnection(asyncio.Protocol):
             self.abort()
             raise
         finally:
-            del waiting  # it keeps its error, whose traceback refers to this frame
+            del waiting  # break the cycle future -> exception -> traceback -> frame
         if reply[8:12] != message[4:8]:
             self.abort()
             raise MongoError(
@@ -119,19 +118,17 @@ async def open_connection(
     *,
     silent_seconds: float = SILENT_SECONDS_MAX,
 ) -> ClientConnection:
-    """Open a connection and greet the server; it is aborted where that fails.
+    """Open a connection and perform the handshake. The connection is aborted if that fails.
 
     Args:
-        network: The port to the outside.
         address: `host:port`.
-        greeting: What is said first.
-        lost: Called when the connection is gone.
-        silent_seconds: It ends when nothing is acknowledged for so long.
+        greeting: The handshake to perform.
+        lost: Called when the connection is closed.
+        silent_seconds: The connection fails if sent data stays unacknowledged for this long.
 
     Raises:
-        OSError: Nobody is there.
-        MongoError: The connection broke, or the greeting was refused.
-
+        OSError: The server is unreachable.
+        MongoError: The connection broke, or the server rejected the handshake.
     """
     protocol = await network.connect(
         *split_address(address),

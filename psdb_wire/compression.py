@@ -1,7 +1,8 @@
-"""OP_COMPRESSED: one message wrapped in another, by a compressor both sides know.
+"""OP_COMPRESSED: compressor negotiation, and compression and decompression of messages.
 
-Inflation is bounded by the size the sender declared, the declared size by the message limit,
-and the result must have exactly that size: neither a bomb nor a short result gets through.
+Decompression is bounded by the size that the sender declared, which is bounded by the message size
+limit, and the result must have exactly that size. This rejects both decompression bombs and
+truncated data.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def _inflate_zlib(data: bytes, size: int) -> bytes:
 
     inflater = zlib.decompressobj()
     try:
-        # One byte more than declared is room enough to see that there is more.
+        # Allow one extra byte, which is enough to detect oversized data.
         result = inflater.decompress(data, size + 1)
     except zlib.error as error:
         raise _bad("malformed zlib data in a compressed message") from error
@@ -61,7 +62,7 @@ def _inflate_zstd(data: bytes, size: int) -> bytes:
     import zstandard
 
     try:
-        # The one-shot call trusts the frame's own size, so that is checked before.
+        # The one-shot API trusts the size in the zstd frame, so check that first.
         if zstandard.frame_content_size(data) not in {-1, size}:
             raise _bad("zstd data declares another size than its message")
         inflater = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX)
@@ -93,7 +94,7 @@ def _deflate_zstd(data: bytes) -> bytes:
 
 
 class Compressor(Struct, frozen=True):
-    """One compressor: its number on the wire, `inflate(data, size)`, `deflate(data)`."""
+    """A compressor: its wire id, `inflate(data, size)` and `deflate(data)`."""
 
     number: int
     inflate: Callable[[bytes, int], bytes]
@@ -109,7 +110,7 @@ COMPRESSORS: Final = {
 _NAMES: Final = {compressor.number: name for name, compressor in COMPRESSORS.items()}
 
 DEFAULT_ENABLED: Final = ("snappy", "zstd", "zlib")
-"""What a server offers unless told otherwise (`--networkMessageCompressors`)."""
+"""The default of `--networkMessageCompressors`."""
 
 
 NEVER_COMPRESSED: Final = frozenset(
@@ -127,12 +128,14 @@ NEVER_COMPRESSED: Final = frozenset(
         b"updateuser",
     }
 )
-"""Commands, in lower case, whose messages the specification forbids to compress: what is
-negotiated or secret must not depend on, or leak through, a compressor."""
+"""Lowercase names of the commands that the specification forbids compressing.
+
+Negotiation must not depend on a compressor, and secrets must not leak through one.
+"""
 
 
 def check_compressible(body: bytes) -> None:
-    """Raise ProtocolError where the command of a compressed message must come uncompressed."""
+    """Raise ProtocolError (17) if the command in a compressed message must not be compressed."""
     end = body.find(b"\0", 5)
     name = body[5:end].lower() if end > 0 else b""
     if name in NEVER_COMPRESSED:
@@ -140,7 +143,7 @@ def check_compressible(body: bytes) -> None:
 
 
 def negotiate(client_list: Iterable[Any], enabled: Collection[str]) -> list[str]:
-    """Return the compressors both sides have, in the client's order of preference."""
+    """Return the compressors that both sides support, in the client's order of preference."""
     chosen: list[str] = []
     for name in client_list:
         if type(name) is str and name in enabled and name in COMPRESSORS and name not in chosen:
@@ -151,10 +154,10 @@ def negotiate(client_list: Iterable[Any], enabled: Collection[str]) -> list[str]
 def decompress(
     raw: bytes, allowed: Collection[str], limit: int = MESSAGE_BYTES_MAX
 ) -> tuple[bytes, str]:
-    """Unwrap an OP_COMPRESSED message; return the message inside and the compressor's name.
+    """Unwrap an OP_COMPRESSED message; return the inner message and the compressor's name.
 
-    `allowed` are the compressors negotiated on the connection, `limit` the largest message.
-    Raises ProtocolError on every other message than a well-formed, honest one.
+    `allowed` are the connection's negotiated compressors and `limit` is the maximum message size.
+    Raises ProtocolError (17) if the message is malformed or its declared size is wrong.
     """
     if len(raw) < _HEAD.size:
         raise _bad("compressed message is cut short")
@@ -175,7 +178,7 @@ def decompress(
 
 
 def compress(raw: bytes, name: str) -> bytes:
-    """Wrap a whole message into an OP_COMPRESSED message by the compressor of that name."""
+    """Wrap a whole message in an OP_COMPRESSED message, using the named compressor."""
     compressor = COMPRESSORS[name]
     _, request_id, response_to, opcode = _HEADER.unpack_from(raw)
     inner = raw[HEADER_BYTES:]

@@ -1,8 +1,8 @@
-"""What a command handler sees of the connection it answers, and the shapes of its answers.
+"""The interface between the network layer and command handlers: `Connection` and `Handler`.
 
-A handler takes `(connection, message)` and returns the reply as bytes, None (no reply), an
-awaitable of either, or an async iterator of replies (an exhaust stream). It turns its own
-errors into replies; whatever escapes it costs the client its connection.
+A handler takes `(connection, message)` and returns the reply as bytes, None for no reply, an async
+iterator of replies (an exhaust stream), or an awaitable of any of these. It must convert its errors
+to replies; an unhandled exception closes the connection.
 """
 
 from __future__ import annotations
@@ -18,37 +18,42 @@ from psdb_wire.states import PeerKind
 
 Reply: TypeAlias = bytes | None
 Stream: TypeAlias = AsyncIterator[bytes]
-"""Replies to one exhaust request: each but the last carries MORE_TO_COME in its flags. The
-connection sets the ids, so that each answers the one before."""
+"""The replies to one exhaust request. All but the last have the MORE_TO_COME flag.
+
+The connection sets the ids so that each reply responds to the previous one.
+"""
 Result: TypeAlias = Reply | Stream
 Handler: TypeAlias = Callable[["Connection", Message], Result | Awaitable[Result]]
 Send: TypeAlias = Callable[[bytes], None]
 SENT: Final = b""
-"""Stands for a reply that has left already."""
+"""Returned in place of a reply that has already been sent."""
 
 
 class Connection:
-    """One client, whether behind a socket or in this process.
+    """The server-side state of one client connection, over a socket or in-process.
 
     Attributes:
-        id: Number of the connection, from 1, never used twice by a process.
-        peer: Address and port of the client; ("", 0) within the process.
-        kind: Who is at the other end; see `psdb_wire.states`.
-        challenge: The nonces that a server has to prove itself with, until it does.
-        client: The `client` document of its hello.
-        compressors: Names negotiated by its hello; compressed messages are refused before.
-        state: Whatever the command layer keeps per connection.
-        closed: Whether it is gone.
-        own_address: The address that the client has connected to.
-        account: What the user who has logged in may do, None where nobody has.
-        login: A login under way.
-        templates, unprecedented: Its commands that others may follow, and how many followed none.
-        shortcut: Is offered each message as it came. It may answer an OP_MSG without flags: as a
-            handler does, or through the function that it is given, and then it returns `SENT`.
-        certificate: What the client has shown, once it was checked; None without one.
-        is_balanced: It has come to a port that routers share: the client's next may reach another.
-        on_lost: Called when it is gone.
-
+        id: The connection number. It starts at 1 and is never reused within a process.
+        peer: The client's address and port; ("", 0) for an in-process connection.
+        kind: Whether the peer is a client or a cluster member; see `psdb_wire.states`.
+        challenge: The nonces of a cluster authentication in progress.
+        client: The `client` metadata document from its `hello`.
+        compressors: The compressors negotiated by `hello`. Compressed messages are rejected before
+            that.
+        state: Per-connection storage for the command layer.
+        closed: Whether the connection is closed.
+        own_address: The local address that the client connected to.
+        account: The authenticated user and their privileges, if any.
+        login: The authentication conversation in progress, if any.
+        templates: The request templates cached for this connection.
+        template_misses: The number of requests that matched no template.
+        shortcut: The fast path, which is offered each raw message before it is parsed. It may
+            answer an OP_MSG without flags, either like a handler or by calling the `Send` function
+            and returning `SENT`. It returns None to decline.
+        certificate: The client's verified TLS certificate, if any.
+        is_balanced: Whether it arrived on a port shared by several routers, so that the client's
+            next connection may reach a different one.
+        on_lost: Called when the connection is closed.
     """
 
     certificate: Certificate | None = None
@@ -72,22 +77,22 @@ class Connection:
         self.kind = PeerKind.UNKNOWN
 
     def greeted(self, kind: PeerKind = PeerKind.CLIENT) -> None:
-        """Note who is at the other end; who has shown to be a server stays one."""
+        """Record the peer's kind after a handshake. A kind is never downgraded."""
         self.kind = max(self.kind, kind)
 
     def belongs_to(self, account: Any) -> None:
-        """Note the user who has logged in, None when nobody is any more."""
+        """Set the authenticated user; None after a logout."""
         self.account = account
-        self.greeted(self.kind)  # what may come now depends on it
+        self.greeted(self.kind)  # the message size limit depends on the account
 
     @property
     def task(self) -> asyncio.Task[None] | None:
-        """The task that runs this connection's handlers, None where whoever asks runs them."""
+        """The task that runs this connection's handlers; None if they run in the caller's task."""
         return None
 
     @property
     def peer_name(self) -> str:
-        """The client's address as the log writes it."""
+        """The client's address, formatted for the log."""
         host, port = self.peer
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -97,5 +102,5 @@ class Connection:
         return f"conn{self.id}"
 
     def close(self) -> None:
-        """Drop the client."""
+        """Close the connection."""
         self.closed = True

@@ -1,7 +1,8 @@
-"""Connectors to other servers by their `host`, `host:port` or `set/host:port,…`.
+"""A cache of clients for other servers and replica sets, keyed by MongoDB host string.
 
-A replica set keeps its name while its members come and go, so one way leads to it under whatever
-`host` it is asked for. A set that has nothing but its name in common with a known one is another.
+A host string is `host`, `host:port` or `set/host:port,…`. A replica set keeps its name while its
+members change, so one client serves all host strings of that set. A set that has only its name in
+common with a known one gets a separate client.
 """
 
 from __future__ import annotations
@@ -13,18 +14,18 @@ from psdb_base.values import Document
 
 
 class Peer(Protocol):
-    """Another server of the cluster, or a replica set, that takes commands."""
+    """A client for another server or replica set in the cluster."""
 
     async def command(self, db: str, command: Document) -> Document:
-        """Run a command; raise the error of a reply that is not ok."""
+        """Run a command. Raises MongoError for an error reply."""
         ...
 
     def leads_to(self, host: str) -> bool:
-        """Tell whether this is the way to a host of the same name."""
+        """Return whether this client reaches `host`, which has the same set or server name."""
         ...
 
     def follow(self) -> str | None:
-        """Return its `host` as the members of a set tell it now, None while that is not known."""
+        """Return the current host string as the set's members report it; None while unknown."""
         ...
 
     async def close(self) -> None:
@@ -36,26 +37,25 @@ PeerT = TypeVar("PeerT", bound=Peer)
 
 
 def set_name(host: str) -> str:
-    """Return the replica set of a `host`, nothing for a single server."""
+    """Return the replica set name in a host string; "" for a single server."""
     return host.rpartition("/")[0]
 
 
 def addresses(host: str) -> list[str]:
-    """Return the addresses that a `host` names, as they are compared: in lower case."""
+    """Return the addresses in a host string, lowercased for comparison."""
     return host.rpartition("/")[2].lower().split(",")
 
 
 def is_same_set(one: str, other: str) -> bool:
-    """Tell whether two hosts name the same members of one set, in whatever order."""
+    """Return whether two host strings name the same set and members, in any order."""
     return set_name(one) == set_name(other) and set(addresses(one)) == set(addresses(other))
 
 
 class Connectors(Generic[PeerT]):
-    """One connector for each set or server that this one reaches.
+    """Holds one client for each replica set or server that this server contacts.
 
     Args:
-        connect: Makes the connector to a host.
-
+        connect: Creates the client for a host string.
     """
 
     def __init__(self, connect: Callable[[str], PeerT]) -> None:
@@ -63,7 +63,7 @@ class Connectors(Generic[PeerT]):
         self._known: dict[str, list[PeerT]] = {}
 
     def to(self, host: str) -> PeerT:
-        """Return the connector to a host, which is made when none leads there."""
+        """Return the client for a host string, creating it if necessary."""
         found = self._known.setdefault(set_name(host) or host, [])
         for way in found:
             if way.leads_to(host):
@@ -73,5 +73,5 @@ class Connectors(Generic[PeerT]):
         return made
 
     def all(self) -> list[PeerT]:
-        """Return all ways, in order of their names."""
+        """Return all clients, sorted by name."""
         return [way for _name, ways in sorted(self._known.items()) for way in ways]

@@ -1,8 +1,8 @@
-"""MongoDB's wire messages as bytes in, bytes out; no I/O and no decoding of documents.
+"""Framing, parsing and building of wire protocol messages, without I/O or BSON decoding.
 
-`FrameReader` cuts a byte stream into messages, `parse` takes one apart, the `build_*` functions
-make them, and `append_fields` and `replace_ids` change one without decoding it. Every malformed
-input raises `MongoError`; nothing else.
+`FrameReader` splits a byte stream into messages, `parse` splits a message into its sections, and
+the `build_*` functions create messages. `append_fields` and `replace_ids` edit a message without
+decoding it. Malformed input raises `MongoError` and no other exception.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _INT32 = struct.Struct("<i")
 _UINT32 = struct.Struct("<I")
 _OP_MSG_OPENING = struct.Struct("<iiiiIBi")
 BODY_AT: Final = 21
-"""Where the body begins in an OP_MSG that this code has made."""
+"""The offset of the body in an OP_MSG built by this module."""
 _OP_MSG_BODY_HEAD = struct.Struct("<iiiiIB")
 _OP_REPLY_HEAD = struct.Struct("<iiiiiqii")
 _header_of = _HEADER.unpack_from
@@ -60,12 +60,12 @@ _RETIRED_OPCODES: Final = {
 
 
 class Message(Struct):
-    """One message, taken apart but not decoded.
+    """A message that is split into sections, with its BSON still encoded.
 
-    `body` is the kind-0 document (of OP_QUERY: the query; of OP_REPLY: the first document),
-    `sequences` the kind-1 sections as (identifier, documents). `raw` is the whole message,
-    uncompressed; `compressor` names what it came compressed with. `collection` and
-    `number_to_return` are OP_QUERY's.
+    `body` is the kind 0 section: the query of an OP_QUERY, or the first document of an OP_REPLY.
+    `sequences` holds the kind 1 sections as (identifier, documents). `raw` is the whole message,
+    uncompressed, and `compressor` names the compressor it arrived with. `collection` and
+    `number_to_return` are set only for OP_QUERY.
     """
 
     raw: bytes
@@ -79,15 +79,15 @@ class Message(Struct):
     collection: str = ""
     number_to_return: int = 0
     decoded: dict[str, Any] | None = None
-    """The decoded body, once somebody on the message's way through this process had to know it."""
+    """The decoded body, cached by the first component that needs it."""
     routed: Any = None
-    """What a router in this process relies on; over a socket it stands in the body."""
+    """Routing metadata from an in-process router. Over a socket it is sent in the body instead."""
     generic: Any = None
-    """The generic arguments, once a node of this process has checked them."""
+    """The generic arguments, cached once a node in this process has validated them."""
     own: dict[str, Any] | None = None
-    """Fields that a server has put into the decoded body, instead of those in its bytes."""
+    """Fields that a server set in the decoded body, which override those in the encoded one."""
     internal: bool = False
-    """A router in this process made it, though it runs on the client's connection."""
+    """Whether an in-process router, not the connection's client, created the message."""
 
 
 def _protocol_error(message: str) -> MongoError:
@@ -95,9 +95,9 @@ def _protocol_error(message: str) -> MongoError:
 
 
 class FrameReader:
-    """Cuts what arrives into whole messages; at most one unfinished message is held.
+    """Splits a byte stream into whole messages, buffering at most one incomplete message.
 
-    `limit` is the largest message taken, in bytes, and may be changed at any time.
+    `limit` is the maximum message size in bytes, and may be changed at any time.
     """
 
     __slots__ = ("_chunks", "_missing", "bad_header", "error", "limit")
@@ -105,17 +105,17 @@ class FrameReader:
     def __init__(self, limit: int = MESSAGE_BYTES_MAX) -> None:
         self.limit = limit
         self.bad_header = b""
-        """The first bytes of the message that was refused, for the reply that says so."""
+        """The header of the rejected message, needed to address the error reply."""
         self._chunks: list[bytes | bytearray] = []
-        self._missing = 0  # bytes still to come; 0 while the length is not known either
+        self._missing = 0  # bytes missing from the buffered message; 0 until its length is known
         self.error: MongoError | None = None
-        """The error the next `feed` raises: set where good messages came before a bad one."""
+        """The error that the next `feed` raises, if valid messages preceded an invalid one."""
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Take the next bytes of the stream; return the messages that are now complete.
+        """Consume the next bytes of the stream; return the messages that are now complete.
 
-        Raises ProtocolError where a message length is below 16 or above the limit. Messages
-        before the bad one are returned first, and the error is raised by the next call.
+        Raises ProtocolError (17) for a message length below 16 or above the limit. If valid
+        messages precede the invalid one, they are returned and the next call raises the error.
         """
         if not self._chunks and self.error is None:
             size = len(data)
@@ -141,9 +141,9 @@ class FrameReader:
         return messages
 
     def _complete(self, data: bytes, messages: list[bytes]) -> int:
-        """Add to the unfinished message; return where in `data` the next one begins."""
+        """Extend the buffered message; return the offset of the next message in `data`."""
         if not self._missing:
-            # Fewer than 16 bytes are held: join them with the new ones and start afresh.
+            # The buffer holds less than a header: join it with the new bytes and start over.
             return self._restart(data, messages)
         if len(data) < self._missing:
             self._hold(data)
@@ -178,7 +178,7 @@ class FrameReader:
         return needed + self._complete(data[needed:], messages)
 
     def _hold(self, data: bytes) -> None:
-        """Keep a piece; small ones share one growing buffer, or each would cost 50 bytes more."""
+        """Buffer a chunk. Small chunks are coalesced, since each object costs 50 extra bytes."""
         chunks = self._chunks
         if len(data) >= _TAIL_CHUNK_BYTES:
             chunks.append(data)
@@ -214,11 +214,11 @@ class FrameReader:
 
 
 def parse(raw: bytes) -> Message:
-    """Take one whole message apart.
+    """Split a whole OP_MSG, OP_QUERY or OP_REPLY message into its sections.
 
-    OP_MSG, OP_QUERY and OP_REPLY are understood; OP_COMPRESSED is unpacked by
-    `psdb_wire.compression` first. Raises MongoError on any malformed message: ProtocolError,
-    IllegalOpMsgFlag, ChecksumMismatch, InvalidBSON and the location codes of MongoDB's parser.
+    OP_COMPRESSED must first be unwrapped by `psdb_wire.compression`. A malformed message raises
+    MongoError: ProtocolError, IllegalOpMsgFlag, ChecksumMismatch, InvalidBSON, or one of the
+    location codes of MongoDB's parser.
     """
     size = len(raw)
     if size < _OP_MSG_BYTES_MIN:
@@ -244,7 +244,7 @@ def parse(raw: bytes) -> Message:
 
 
 def _verify_checksum(raw: bytes) -> None:
-    import google_crc32c  # few clients send checksums
+    import google_crc32c  # imported lazily: few clients send checksums
 
     expected = _UINT32.unpack_from(raw, len(raw) - 4)[0]
     if google_crc32c.value(raw[:-4]) != expected:
@@ -252,7 +252,7 @@ def _verify_checksum(raw: bytes) -> None:
 
 
 def _document_end(raw: bytes, start: int, end: int) -> int:
-    """Return where the document at `start` ends; it must end at or before `end`."""
+    """Return the end offset of the document at `start`, which must not exceed `end`."""
     if end - start < _DOCUMENT_BYTES_MIN:
         raise MongoError(Code.INVALID_BSON, "not enough bytes for a document in the message")
     size: int = _int32_at(raw, start)[0]
@@ -287,7 +287,7 @@ def _sections(raw: bytes, end: int) -> tuple[int, list[tuple[str, list[bytes]]]]
 
 
 def _sequence(raw: bytes, start: int, end: int) -> tuple[str, list[bytes], int]:
-    """Read the kind-1 section at `start`: its identifier, its documents, where it ends."""
+    """Parse the kind 1 section at `start`; return its identifier, documents and end offset."""
     if end - start < 5:
         raise _protocol_error("document sequence is cut short")
     size: int = _int32_at(raw, start)[0]
@@ -375,9 +375,10 @@ def build_op_msg(
     sequences: Iterable[tuple[str, Sequence[bytes]]] = (),
     flags: int = 0,
 ) -> bytes:
-    """Make an OP_MSG of a body document and document sequences; ids are int32.
+    """Build an OP_MSG from a body and document sequences. The ids are int32.
 
-    `flags` may hold MORE_TO_COME and EXHAUST_ALLOWED. With CHECKSUM_PRESENT the checksum is added.
+    `flags` may contain MORE_TO_COME, EXHAUST_ALLOWED and CHECKSUM_PRESENT, which appends a
+    checksum.
     """
     if not sequences and not flags & CHECKSUM_PRESENT:
         length = _BODY_START + len(body)
@@ -394,7 +395,7 @@ def build_op_msg(
     parts[0] = _pack_body_head(length, request_id, response_to, OP_MSG, flags, 0)
     raw = b"".join(parts)
     if flags & CHECKSUM_PRESENT:
-        import google_crc32c  # few need checksums
+        import google_crc32c  # imported lazily: checksums are rarely needed
 
         raw += _UINT32.pack(google_crc32c.value(raw))
     return raw
@@ -403,17 +404,17 @@ def build_op_msg(
 def build_op_reply(
     request_id: int, response_to: int, document: bytes, *, flags: int = REPLY_AWAIT_CAPABLE
 ) -> bytes:
-    """Make the OP_REPLY with one document that answers an OP_QUERY."""
+    """Build the single-document OP_REPLY that answers an OP_QUERY."""
     length = _OP_REPLY_HEAD.size + len(document)
     head = _OP_REPLY_HEAD.pack(length, request_id, response_to, OP_REPLY, flags, 0, 0, 1)
     return head + document
 
 
 def append_fields(raw_op_msg: bytes, extra_elements: bytes) -> bytes:
-    """Add raw BSON elements at the end of an OP_MSG's body, nothing decoded.
+    """Append encoded BSON elements to the body of an OP_MSG without decoding it.
 
-    `extra_elements` are whole elements (type byte, name, value) without a document's length
-    and terminator. A checksum is dropped. Raises MongoError where the message is malformed.
+    `extra_elements` are whole elements (type byte, name, value), without a document's length prefix
+    and terminator. Any checksum is removed. Raises MongoError if the message is malformed.
     """
     if len(raw_op_msg) < _OP_MSG_BYTES_MIN:
         raise _protocol_error("message is too short for an OP_MSG")
@@ -444,7 +445,7 @@ def append_fields(raw_op_msg: bytes, extra_elements: bytes) -> bytes:
 
 
 def replace_ids(raw: bytes, request_id: int, response_to: int) -> bytes:
-    """Give a whole message other ids; an OP_MSG's checksum, then wrong, is dropped."""
+    """Return a message with new ids. An OP_MSG's checksum would be invalid, so it is removed."""
     if len(raw) < _SECTIONS_START:
         raise _protocol_error("message is too short")
     length, _, _, opcode = _header_of(raw)

@@ -1,30 +1,30 @@
-"""How a connection begins, and how a server knows that another server has opened it.
+"""The connection handshake, and internal authentication between cluster members.
 
-The servers of a cluster share a key. Whoever opens a connection as one of them proves that it knows
-the key, and is shown the same proof in return:
+The members of a cluster share a key. The connecting member proves that it knows the key by
+challenge and response, and the server proves the same in return:
 
     → hello {internalClient: {…}, clusterNonce: a}
-    ← {…, clusterNonce: b}                              from a server that has a key
-    → _psdbLogin {proofs: [HMAC(key, "client" a b), …]}       one for each key that it has
+    ← {…, clusterNonce: b}                                 if the server has a key
+    → _psdbLogin {proofs: [HMAC(key, "client" a b), …]}    one proof per key
     ← {proof: HMAC(key, "server" a b)}
 
-The nonces are of the system's source of secrets, and each is good for one attempt. While a key is
-exchanged for another, servers have both.
+Nonces are cryptographically random and valid for one attempt. During a key rotation, members have
+both the old and the new key.
 
-Members of several releases work together, as a set is upgraded member by member. Earlier ones have
-no key and claim to be servers by `internalClient` alone. So what holds depends on the keys:
+Different releases must interoperate during a rolling upgrade. Earlier releases have no key and
+identify themselves as members only by sending `internalClient`. The outcome depends on the keys:
 
-- Neither side has one: the claim is enough. Whoever reaches the port can make it.
-- Both have: the claim is worth nothing, the proof everything.
-- Only one has: there is no connection (18 AuthenticationFailed, on both sides).
+- Neither side has a key: `internalClient` is sufficient, so any client can act as a member.
+- Both sides have a key: `internalClient` is ignored and the proof is required.
+- Only one side has a key: both sides fail with AuthenticationFailed (18).
 
-A key is given to servers of the present release, and to all at once, or first to one after the
-other with `--transitionToAuth`: such a server asks for a proof only who says to have a key
-(`clusterKey` in hello), and goes on without one where the other side has none.
+A key is introduced on members that run a release with key support, either on all at once or one by
+one with `--transitionToAuth`. With that flag a member requires a proof only from a peer that
+announces a key (`clusterKey` in `hello`), and proceeds without one if the peer has no key.
 
-Instead of the key a server may show its certificate (`--clusterAuthMode`). Then it logs in as a
-client with a certificate does, and is taken for a server as its name has the same organisation as
-the other's (`psdb_world.tls.Tls.is_member`):
+With `--clusterAuthMode`, a member can present its certificate instead. It authenticates like any
+X.509 client, and is accepted as a member if its subject has the same organization as the server's
+(see `psdb_world.tls.Tls.is_member`):
 
     → hello {internalClient: {…}, clusterNonce: a}
     ← {…}
@@ -49,7 +49,7 @@ from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
 
 Exchange: TypeAlias = Generator[bytes, bytes, Document]
-"""Gives whole messages to be sent, takes the replies, returns the server's answer to hello."""
+"""A sans-I/O handshake: yields messages, receives replies, and returns the `hello` response."""
 Greeting: TypeAlias = Callable[[], Exchange]
 
 INTERNAL_CLIENT: Final[Document] = {"minWireVersion": 0, "maxWireVersion": 25}
@@ -59,12 +59,7 @@ _SERVER: Final = b"server"
 
 
 def as_client(hello: Document) -> Greeting:
-    """Greet as any client does.
-
-    Args:
-        hello: The command, without `$db`.
-
-    """
+    """Return the handshake of an ordinary client. `hello` is the command, without `$db`."""
 
     def greet() -> Exchange:
         return answer_of((yield message_of(1, hello)))
@@ -73,7 +68,7 @@ def as_client(hello: Document) -> Greeting:
 
 
 def as_server(world: World) -> Greeting:
-    """Greet as a server of the cluster greets another."""
+    """Return the handshake with which one cluster member connects to another."""
 
     def greet() -> Exchange:
         nonce = world.secrets(NONCE_BYTES)
@@ -92,7 +87,7 @@ def as_server(world: World) -> Greeting:
         challenge = answer.get("clusterNonce")
         if challenge is None and (world.takes_keyless or not keys_of(world)):
             return answer
-        # Also sent when this side cannot pass: the other side's log says who was refused.
+        # Send this even if it cannot succeed, so that the server logs the rejected member.
         nonces = nonce + (challenge or b"")
         proofs = [Binary(_proof(key, _CLIENT, nonces)) for key in keys_of(world)]
         reply = answer_of((yield message_of(2, {"_psdbLogin": 1, "proofs": proofs})))
@@ -106,12 +101,12 @@ def as_server(world: World) -> Greeting:
 
 
 def keys_of(world: World) -> tuple[bytes, ...]:
-    """Return the keys by which servers know each other, none where only certificates count."""
+    """Return the keys for internal authentication; none if only certificates are accepted."""
     return () if world.tls is not None and not world.tls.takes_keys else world.cluster_keys
 
 
 def check_proofs(keys: tuple[bytes, ...], nonces: bytes, proofs: list[bytes]) -> bytes | None:
-    """Return a server's own proof for a client that knows one of the keys, None for another."""
+    """Verify a client's proofs; return the server's proof, or None if no key matches."""
     key = _known(keys, _CLIENT, nonces, proofs)
     return None if key is None else _proof(key, _SERVER, nonces)
 
@@ -119,7 +114,7 @@ def check_proofs(keys: tuple[bytes, ...], nonces: bytes, proofs: list[bytes]) ->
 def _known(
     keys: tuple[bytes, ...], side: bytes, nonces: bytes, proofs: Sequence[bytes | None]
 ) -> bytes | None:
-    """Return the key that one of the proofs was made with."""
+    """Return the key that produced one of the proofs, if any."""
     for key in keys:
         expected = _proof(key, side, nonces)
         for proof in proofs:
@@ -133,10 +128,10 @@ def _proof(key: bytes, side: bytes, nonces: bytes) -> bytes:
 
 
 def message_of(number: int, command: Document, db: str = "admin") -> bytes:
-    """Return a command of a greeting as a whole message."""
+    """Encode a handshake command as a whole message."""
     return build_op_msg(number, 0, encode({**command, "$db": db}))
 
 
 def answer_of(reply: bytes) -> Document:
-    """Return what a reply says; raise the error of one that is not ok."""
+    """Decode a reply. Raises MongoError for an error reply."""
     return raise_for(decode(parse(reply).body))

@@ -1,9 +1,10 @@
-"""Connections to another node over sockets: one request at a time on each, reused when idle.
+"""A connection pool to one server. Each connection carries one request at a time.
 
-Decisions are made first and without waiting (`_assign`); only then comes I/O. So the pool's
-counts hold at every moment the event loop can see.
+Connections are assigned synchronously (`_assign`) before any I/O starts, so the pool's counters are
+consistent at every `await`.
 
-Requests go in lanes, so that none that could free a server waits behind those that it holds up.
+Requests have priorities, so that a request that could unblock a server never queues behind the
+requests that it would unblock.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ from psdb_world.ports import Network
 
 CONNECT_SECONDS: Final = 10.0
 CONTROL_CONNECTIONS: Final = 8
-"""So many more than others may have are open to requests of the lane `CONTROL`."""
+"""Connections beyond `size_max` that requests with `Priority.CONTROL` may open."""
 _SCARCE_SECONDS: Final = 1.0
-"""After the system had no descriptor left, none is asked for again for so long."""
+"""After running out of file descriptors, open no new connection for this long."""
 
 
 class Priority(enum.IntEnum):
-    """How a request goes where connections are scarce; the first lane is served first.
+    """The priority of a request when connections are scarce. Lower values are served first.
 
-    CONTROL: it may be what the others wait for, and gets connections beyond the limit. PATIENT: it
-    waits at the server for news; such requests never have more than half of the connections.
+    CONTROL: other requests may depend on it, so it can exceed the connection limit.
+    LONG_POLL: it blocks on the server, so such requests get at most half of the connections.
     """
 
     CONTROL = 0
@@ -43,22 +44,18 @@ class Priority(enum.IntEnum):
 
 
 class _Scarce(Exception):  # noqa: N818 -- no error: the request waits
-    """The system has no descriptor left for another connection."""
+    """No file descriptor is available for another connection."""
 
 
 class ConnectionPool:
-    """A channel to one address over at most `size_max` sockets.
+    """A pool of at most `size_max` connections to one address.
 
     Args:
-        network: The world's network.
-        host: Address of the node.
-        port: Its port.
-        greeting: How each connection begins.
-        size_min: Connections that `warm` opens and that idleness does not close.
-        size_max: Connections at most; further requests wait for one.
-        idle_seconds_max: A connection idle for longer is closed; None keeps all.
-        connect_seconds: Time limit of opening one, handshake included.
-
+        greeting: The handshake for each new connection.
+        size_min: Connections that `warm` opens and that stay open when idle.
+        size_max: The connection limit. Further requests wait for a connection.
+        idle_seconds_max: Connections idle for longer are closed; None disables this.
+        connect_seconds: The timeout for opening a connection, including the handshake.
     """
 
     def __init__(
@@ -94,7 +91,7 @@ class ConnectionPool:
         self._last_request_id = 0
 
     def counts(self) -> Document:
-        """Return its figures in the names of `connPoolStats`; `opened` were opened in all."""
+        """Return the pool's counters under the field names of `connPoolStats`."""
         return {
             "inUse": len(self._open) - len(self._idle),
             "available": len(self._idle),
@@ -105,11 +102,11 @@ class ConnectionPool:
 
     @property
     def size(self) -> int:
-        """Connections open or being opened."""
+        """Number of connections that are open or being opened."""
         return len(self._open) + self._opening
 
     async def warm(self) -> None:
-        """Open connections until there are `size_min`; raises as `request` does."""
+        """Open connections until there are `size_min`. Raises like `request`."""
         while not self._closed and self.size < self._size_min:
             self._opening += 1
             self._release(await self._connect(Priority.ORDINARY))
@@ -121,9 +118,9 @@ class ConnectionPool:
         timeout_seconds: float | None = None,
         lane: Priority = Priority.ORDINARY,
     ) -> bytes:
-        """Send a whole OP_MSG; return the whole reply, b"" where none is expected.
+        """Send a whole OP_MSG and return the whole reply, or b"" if none is expected.
 
-        Raises HostUnreachable or NetworkTimeout.
+        Raises HostUnreachable (6) or NetworkTimeout (89).
         """
         if timeout_seconds is None:
             return await self._request(message, lane)
@@ -138,7 +135,7 @@ class ConnectionPool:
     async def command(
         self, db: str, command: Document, *, timeout_seconds: float | None = None
     ) -> Document:
-        """Run a command on database `db`; return the reply, raise MongoError where not ok."""
+        """Run a command on `db` and return the reply. Raises MongoError for an error reply."""
 
         def send(message: bytes) -> Awaitable[bytes]:
             return self.request(message, timeout_seconds=timeout_seconds)
@@ -146,13 +143,13 @@ class ConnectionPool:
         return await run_command(send, self._next_request_id(), db, command)
 
     def clear(self) -> None:
-        """Close idle connections, and those in use once their request ends."""
+        """Close the idle connections now, and the busy ones when their requests finish."""
         self._generation += 1
         while self._idle:
             self._idle.pop().abort()
 
     async def close(self) -> None:
-        """Close all; requests under way and waiting fail with HostUnreachable."""
+        """Close all connections. Running and waiting requests fail with HostUnreachable (6)."""
         self._closed = True
         self._idle.clear()
         for connection in list(self._open.values()):
@@ -163,13 +160,13 @@ class ConnectionPool:
                 if not waiter.done():
                     waiter.set_exception(self._unreachable("pool closed"))
 
-    # -- who gets which connection ------------------------------------------------------------
+    # -- assigning connections ----------------------------------------------------------------
 
     def _assign(self) -> None:
-        """Serve waiters, lane by lane, first come first served."""
+        """Serve the waiters by priority, and in arrival order within a priority."""
         for lane, waiters in self._waiters.items():
             while waiters:
-                if waiters[0].done():  # it was cancelled
+                if waiters[0].done():  # canceled
                     waiters.popleft()
                     continue
                 granted, connection = self._grant(lane)
@@ -178,7 +175,7 @@ class ConnectionPool:
                 waiters.popleft().set_result(connection)
 
     def _grant(self, lane: Priority) -> tuple[bool, ClientConnection | None]:
-        """Give a request an idle connection, or leave to open one (None); tell whether it has."""
+        """Return whether a request can proceed, and its idle connection (None: open one)."""
         if lane is Priority.LONG_POLL and self._patient >= max(1, self._size_max // 2):
             return False, None
         connection = self._take_idle()
@@ -211,7 +208,7 @@ class ConnectionPool:
                 continue
 
     async def _turn(self, lane: Priority) -> ClientConnection | None:
-        """Wait for a connection, or for leave to open one."""
+        """Wait for an idle connection, or for permission to open one (None)."""
         if self._closed:
             raise self._unreachable("pool closed")
         if not any(waiters for one, waiters in self._waiters.items() if one <= lane):
@@ -227,10 +224,10 @@ class ConnectionPool:
                 self._give_back(waiter.result(), lane)
             raise
         finally:
-            del waiter  # it keeps its error, whose traceback refers to this frame
+            del waiter  # break the cycle future -> exception -> traceback -> frame
 
     def _give_back(self, connection: ClientConnection | None, lane: Priority) -> None:
-        """Take back what was given to a request that is no more."""
+        """Release the connection or slot granted to a request that failed or was canceled."""
         self._patient -= lane is Priority.LONG_POLL
         if connection is None:
             self._opening -= 1
@@ -249,7 +246,7 @@ class ConnectionPool:
             self._prune(connection.idle_since - self._idle_seconds_max)
 
     def _prune(self, oldest: float) -> None:
-        """Close what has been idle since before `oldest`; the longest idle stand first."""
+        """Close the connections idle since before `oldest`. `_idle` is ordered oldest first."""
         while self._idle and self._idle[0].idle_since < oldest and self.size > self._size_min:
             connection = self._idle.popleft()
             self._open.pop(id(connection), None)
@@ -272,7 +269,7 @@ class ConnectionPool:
             self._release(connection)
 
     async def _connect(self, lane: Priority) -> ClientConnection:
-        """Open a connection; its place is already counted in `_opening`."""
+        """Open a connection, whose slot is already counted in `_opening`."""
         generation = self._generation
         try:
             async with asyncio.timeout(self._connect_seconds):

@@ -1,8 +1,8 @@
-"""The server's side of connections: reading, answering in order, back-pressure, closing.
+"""The TCP server: accepts connections, dispatches their messages in order, applies backpressure.
 
-One message of a connection is answered at a time. Messages that come meanwhile wait in a
-bounded queue, beyond which the socket is not read; replies the client does not take stop the
-next message from being started.
+Each connection handles one message at a time. Messages that arrive meanwhile wait in a bounded
+queue, and reading pauses while it is full. If the client does not read its replies, no further
+message is started.
 """
 
 from __future__ import annotations
@@ -51,10 +51,10 @@ from psdb_world.ports import Listener, World
 from psdb_world.tls import peer_certificate
 
 QUEUED_MESSAGES_MAX: Final = 16
-"""With more messages waiting than this, a connection's socket is not read."""
+"""A connection stops reading from its socket when more messages than this are queued."""
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
 _WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
-"""Stands for a message that has taken the shortcut."""
+"""A placeholder for a message that took the fast path and so was never parsed."""
 _HTTP_ANSWER: Final = (
     b"HTTP/1.0 200 OK\r\nConnection: close\r\nContent-Type: text/plain\r\n"
     b"Content-Length: 85\r\n\r\n"
@@ -63,18 +63,17 @@ _HTTP_ANSWER: Final = (
 
 
 def error_body(error: MongoError) -> bytes:
-    """Return the reply document, encoded, for a message that could not be read."""
+    """Return the encoded reply document for a message that could not be parsed."""
     return encode(
         {"ok": 0.0, "errmsg": error.message, "code": error.code, "codeName": error.code_name}
     )
 
 
 class ServerConnection(Connection, asyncio.Protocol):
-    """A client behind a socket.
+    """A client connection over a socket.
 
     Attributes:
-        log: Lines tell which connection they are of.
-
+        log: A logger bound to this connection's id and address.
     """
 
     def __init__(self, server: Server, connection_id: int) -> None:
@@ -95,54 +94,54 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._pumping = False
         self._drained: asyncio.Future[None] | None = None
 
-    # -- what handlers use --------------------------------------------------------------------
+    # -- handler interface --------------------------------------------------------------------
 
     def greeted(self, kind: PeerKind = PeerKind.CLIENT) -> None:
-        """Note who is at the other end, which may send larger messages from now on."""
+        """Record the peer's kind, and adjust the message size limit to it."""
         super().greeted(kind)
         self._reader.limit = self._limit()
 
     def _limit(self) -> int:
-        """Return the largest message that may come now."""
+        """Return the current message size limit."""
         if self._server.asks_users and self.account is None and self.kind is not PeerKind.SERVER:
             return PRE_LOGIN_MESSAGE_BYTES_MAX
         return MESSAGE_BYTES[self.kind]
 
     @property
     def is_active(self) -> bool:
-        """Whether a message is being answered."""
+        """Whether a message is being handled."""
         return self._answering is not None
 
     @property
     def task(self) -> asyncio.Task[None] | None:
-        """The task that runs this connection's handlers; cancelled when the client goes."""
+        """The task that runs this connection's handlers. It is canceled on disconnect."""
         return self._stepper.task if self._stepper else None
 
     def close(self) -> None:
-        """Close once what was written is sent."""
+        """Close after the buffered data has been sent."""
         self._phase = self._phase.after[CLOSE]
         self._write = _discard
         if not self.closed:
             self._transport.close()
 
     def abort(self) -> None:
-        """Close at once, what was written but not sent is lost."""
+        """Close immediately, discarding unsent data."""
         self._phase = self._phase.after[CLOSE]
         self._write = _discard
         if not self.closed:
             self._transport.abort()
 
     def finish(self) -> None:
-        """Answer the message in work, start no other, then close."""
+        """Finish the current message, start no other, then close."""
         self._phase = self._phase.after[FINISH]
         self._queue.clear()
         if self._phase is CLOSING:
             self.close()
 
-    # -- what the transport calls -------------------------------------------------------------
+    # -- asyncio.Protocol callbacks -----------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin, or refuse when there are too many connections."""
+        """Register the connection, or close it if the server is at its connection limit."""
         self._transport = cast("asyncio.Transport", transport)
         address = transport.get_extra_info("peername")
         if isinstance(address, tuple) and len(address) >= 2:
@@ -160,7 +159,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             transport.close()
 
     def data_received(self, data: bytes) -> None:
-        """Take bytes of the stream; answer what is complete."""
+        """Consume bytes from the socket and dispatch the complete messages."""
         if not self._phase.takes:
             return
         reader = self._reader
@@ -170,7 +169,8 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._queue.append(error)
         else:
             if len(messages) == 1 and self._phase is IDLE and not self._write_paused:
-                # Nothing can be queued now: the queue is emptied whenever both hold.
+                # The queue is empty here: it is drained whenever the connection is idle and
+                # writable.
                 self._start(messages[0])
             else:
                 self._queue.extend(messages)
@@ -180,9 +180,9 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._pump()
 
     def eof_received(self) -> bool:
-        """Finish the writes for which no reply is expected, then close; drop the rest.
+        """Finish any unacknowledged writes before closing, and drop all other messages.
 
-        A client may send unacknowledged writes and close at once; they are still carried out.
+        A client may send unacknowledged writes and close immediately. They must still be executed.
         """
         answering = self._answering
         if self._phase is not ANSWERING or answering is None or not _wants_no_reply(answering):
@@ -191,12 +191,12 @@ class ServerConnection(Connection, asyncio.Protocol):
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio's
-        """Drop everything: the work in hand is cancelled."""
+        """Drop the queued messages and cancel the running handler."""
         self._write = _discard
         self._phase = self._phase.after[LOSE]
         self._queue.clear()
         self.closed = True
-        self.templates = ()  # what they keep refers to this connection
+        self.templates = ()  # break the reference cycle with the templates
         if self._stepper is not None:
             self._stepper.cancel()
         self._server.forget(self)
@@ -204,21 +204,20 @@ class ServerConnection(Connection, asyncio.Protocol):
             self.on_lost()
 
     def pause_writing(self) -> None:
-        """Start no other message until the client has taken its replies."""
+        """Start no further message until the client has read its replies."""
         self._write_paused = True
 
     def resume_writing(self) -> None:
-        """Go on."""
         self._write_paused = False
         if self._drained is not None and not self._drained.done():
             self._drained.set_result(None)
         if self._queue:
             self._pump()
 
-    # -- one message after another ------------------------------------------------------------
+    # -- dispatch -----------------------------------------------------------------------------
 
     def _pump(self) -> None:
-        """Start what is queued as far as may be; read or leave the socket by what is left."""
+        """Start as many queued messages as possible, then pause or resume reading."""
         if self._pumping:
             return
         self._pumping = True
@@ -242,7 +241,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._transport.resume_reading()
 
     def _start(self, raw: bytes) -> None:
-        """Have one message answered: at once where the handler can."""
+        """Handle one message, trying the fast path first."""
         if self.shortcut is not None and self._phase is IDLE:
             try:
                 result = self.shortcut(self, raw, self._send)
@@ -261,7 +260,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._hand_over(raw)
 
     def _hand_over(self, raw: bytes) -> None:
-        """Take a message apart, and give it to the handler."""
+        """Parse a message and pass it to the handler."""
         try:
             message = self._parse(raw)
         except MongoError as error:
@@ -285,7 +284,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._run(result)  # type: ignore[arg-type]
 
     def _run(self, result: Stream | Awaitable[Result]) -> None:
-        """Have a handler's awaitable or stream run; `_answered` takes its outcome."""
+        """Run a handler's awaitable or stream. `_answered` receives the outcome."""
         if self._stepper is None:
             self._stepper = Stepper(asyncio.get_running_loop(), self._answered)
         if type(result) is CoroutineType:
@@ -308,7 +307,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         return message
 
     def _answered(self, result: Result, error: BaseException | None) -> None:
-        """Take the outcome of a handler that was awaited, then go on with the queue."""
+        """Process the outcome of an asynchronous handler, then continue with the queue."""
         message = self._answering
         if error is None and message is not None and result is not None:
             if type(result) is bytes:
@@ -329,7 +328,7 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def _reply(self, message: Message, reply: bytes) -> None:
         if message.flags & MORE_TO_COME and message.opcode == OP_MSG:
-            return  # the client did not ask for a reply
+            return  # the client expects no reply
         if message.compressor is not None:
             whole = len(reply)
             reply = compression.compress(reply, message.compressor)
@@ -341,7 +340,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._traffic.bytes_out += len(reply)
 
     async def _stream(self, stream: Stream) -> None:
-        """Write an exhaust stream's replies as the client takes them."""
+        """Send the replies of an exhaust stream, respecting backpressure."""
         message = self._answering
         assert message is not None
         response_to = message.request_id
@@ -357,11 +356,11 @@ class ServerConnection(Connection, asyncio.Protocol):
             if isinstance(stream, AsyncGenerator):
                 await stream.aclose()
 
-    # -- when something is wrong --------------------------------------------------------------
+    # -- errors -------------------------------------------------------------------------------
 
     def _refuse(self, error: MongoError, header: bytes) -> None:
-        """Say why a message cannot be read, if it can be said, and close."""
-        # Never the message's content.
+        """Send an error reply for an unparsable message, if possible, and close."""
+        # Never log the message's content.
         what = {"code": error.code, "codeName": error.code_name, "errmsg": error.message}
         self.log.info(4615638, "Error receiving request from client. Ending connection", error=what)
         if header.startswith(b"GET "):
@@ -380,7 +379,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             self.close()
 
     def _log_escaped(self, where: str, error: BaseException) -> None:
-        """Log what a handler let escape and where it arose; its text might hold documents."""
+        """Log an unhandled exception's type and stack, but not its text: it may contain data."""
         self.log.error(
             20883,
             "Unhandled exception; ending connection",
@@ -399,20 +398,18 @@ def _wants_no_reply(message: Message) -> bool:
 
 
 def _discard(_: bytes) -> None:
-    """Stand in for a transport that is gone."""
+    """Replaces `transport.write` once the connection is closing."""
 
 
 class Server:
-    """Listens, counts and closes connections; `handler` answers their messages.
+    """Listens for connections and tracks them. `handler` answers their messages.
 
     Attributes:
-        log: Of connections.
-        total_created: Connections accepted since the start.
-        rejected: Connections refused because there were too many.
-        traffic: What went through them.
-        asks_users: Whether clients log in; before that they may say little.
-        is_encrypted: Whether clients may have certificates.
-
+        total_created: Connections accepted since startup.
+        rejected: Connections rejected because of the connection limit.
+        traffic: The message and byte counters.
+        asks_users: Whether authentication is required. Until then only small messages are accepted.
+        is_encrypted: Whether TLS is enabled, so that clients may present certificates.
     """
 
     def __init__(
@@ -443,17 +440,17 @@ class Server:
 
     @property
     def current(self) -> int:
-        """Connections that are open."""
+        """Number of open connections."""
         return len(self._connections)
 
     @property
     def available(self) -> int:
-        """Connections that may still be opened."""
+        """Number of connections that can still be opened."""
         return max(0, self.connections_max - len(self._connections))
 
     @property
     def active(self) -> int:
-        """Connections whose command is being run."""
+        """Number of connections that are running a command."""
         return sum(connection.is_active for connection in self._connections.values())
 
     @property
@@ -462,17 +459,17 @@ class Server:
         return list(self._connections.values())
 
     def next_connection_id(self) -> int:
-        """Return a fresh connection number; those within the process take theirs here too."""
+        """Allocate a connection id. In-process connections share this sequence."""
         self._last_connection_id += 1
         return self._last_connection_id
 
     def next_request_id(self) -> int:
-        """Return a fresh id for a message this server sends."""
+        """Allocate the request id for an outgoing message."""
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
         return self._last_request_id
 
     async def listen(self, host: str, port: int, *, shared: bool = False) -> int:
-        """Accept connections at an address; return the port bound. OSError when it cannot be."""
+        """Listen on an address and return the bound port. Raises OSError if binding fails."""
         listener = await self._network.listen(
             host, port, self._accept_balanced if shared else self._accept, shared=shared
         )
@@ -480,7 +477,7 @@ class Server:
         return listener.port
 
     async def close(self, timeout_seconds: float = 10.0) -> None:
-        """Stop listening, let running commands finish, close; after the timeout, cut off."""
+        """Stop listening and let running commands finish; abort them after the timeout."""
         self._closing = True
         for listener in self._listeners:
             listener.close()
@@ -498,7 +495,7 @@ class Server:
                 connection.abort()
             await self._empty
 
-    # -- what connections call ----------------------------------------------------------------
+    # -- connection bookkeeping ---------------------------------------------------------------
 
     def _accept(self) -> ServerConnection:
         return ServerConnection(self, self.next_connection_id())
@@ -509,7 +506,7 @@ class Server:
         return connection
 
     def admit(self, connection: ServerConnection) -> bool:
-        """Count a connection in; False when there are too many or the server is closing."""
+        """Register a connection; return False at the connection limit or during shutdown."""
         if self._closing or len(self._connections) >= self.connections_max:
             self.rejected += 1
             connection.log.info(
@@ -525,7 +522,7 @@ class Server:
         return True
 
     def forget(self, connection: ServerConnection) -> None:
-        """Count a connection out."""
+        """Unregister a closed connection."""
         if self._connections.pop(connection.id, None) is None:
             return
         if not self.quiet:
@@ -535,7 +532,7 @@ class Server:
 
 
 def _frames(error: BaseException) -> list[str]:
-    """Return where an error arose, innermost last, as `file:line function`."""
+    """Return the last frames of an exception's traceback as `file:line function`."""
     frames: list[str] = []
     traceback = error.__traceback__
     while traceback is not None:

@@ -1,28 +1,27 @@
-"""The states of a connection, and what is allowed in each.
+"""The state machines of a server connection: the peer's kind and the connection's phase.
 
-Two things are known of it. **Who is at the other end** (`PeerKind`) decides what it may send, and only
-ever rises:
+`PeerKind` determines what the peer may send. It is never downgraded:
 
-| peer | since | largest message | commands between servers |
+| kind | after | maximum message size | internal commands |
 |---|---|---|---|
-| `UNKNOWN` | it connected | 64 KiB | no |
-| `CLIENT` | it greeted, or sent a small command | 48 MB | no |
-| `SERVER` | it showed that it is one (`psdb_wire.handshake`) | 48 MB and what a router adds | yes |
+| `UNKNOWN` | connecting | 64 KiB | no |
+| `CLIENT` | a `hello` or another small command | 48 MB | no |
+| `SERVER` | internal authentication (`psdb_wire.handshake`) | 48 MB plus router metadata | yes |
 
-**What it is doing** (`Phase`) decides what happens with what comes. Back-pressure is beside this:
-in any phase the socket may be left unread while too much is queued, and no message is started while
-the client does not take its replies.
+`Phase` determines what happens to incoming data. Backpressure is independent of it: in any phase,
+reading pauses while the queue is full, and no message starts while the client is not reading its
+replies.
 
-| phase | | bytes that come | starts |
+| phase | meaning | incoming data | may start |
 |---|---|---|---|
-| `IDLE` | nothing is in work | are taken | any message |
-| `ANSWERING` | a message is | wait in the queue | nothing |
-| `STREAMING` | an exhaust reply is | wait in the queue | nothing |
-| `DRAINING` | a write without reply is, and the client has closed its side | none come | nothing |
-| `DRAINED` | that has ended | none come | writes without reply; without one it closes |
-| `FINISHING` | the last message is in work: the server stops | are dropped | nothing |
-| `CLOSING` | it closes when what was written is sent | are dropped | nothing |
-| `CLOSED` | it is gone | none come | nothing |
+| `IDLE` | no message is running | accepted | any message |
+| `ANSWERING` | a message is running | queued | nothing |
+| `STREAMING` | an exhaust stream is running | queued | nothing |
+| `DRAINING` | an unacknowledged write is running after the client's EOF | none | nothing |
+| `DRAINED` | that write has finished | none | unacknowledged writes; otherwise it closes |
+| `FINISHING` | the last message is running during shutdown | dropped | nothing |
+| `CLOSING` | buffered replies are being flushed | dropped | nothing |
+| `CLOSED` | the connection is closed | none | nothing |
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ from psdb_base.limits import (
 
 
 class PeerKind(enum.IntEnum):
-    """Who is at the other end."""
+    """The kind of peer at the other end of a connection."""
 
     UNKNOWN = 0
     CLIENT = 1
@@ -51,34 +50,32 @@ MESSAGE_BYTES: Final = {
     PeerKind.CLIENT: MESSAGE_BYTES_MAX,
     PeerKind.SERVER: MESSAGE_INTERNAL_BYTES_MAX,
 }
-"""The largest message that each may send."""
+"""The maximum message size for each kind of peer."""
 
 START: Final = "start"
-"""A message is in work that was not answered at once."""
+"""Event: a message started and did not complete synchronously."""
 STREAM: Final = "stream"
-"""It is answered by several replies."""
+"""Event: the handler returned an exhaust stream."""
 DONE: Final = "done"
-"""It has been answered."""
+"""Event: the message was answered."""
 LEAVE: Final = "leave"
-"""The client has closed its side after a write without reply."""
+"""Event: the client closed its side during an unacknowledged write."""
 FINISH: Final = "finish"
-"""The server stops."""
+"""Event: the server is shutting down."""
 CLOSE: Final = "close"
-"""This side closes."""
+"""Event: this side closes the connection."""
 LOSE: Final = "lose"
-"""The connection is gone, whoever closed it."""
+"""Event: the connection was closed by either side."""
 
 
 @dataclass(eq=False, slots=True)
 class Phase:
-    """What a connection is doing.
+    """A state of a connection's lifecycle.
 
     Attributes:
-        name: For people.
-        takes: Bytes that come are taken.
-        starts: A message may be started.
-        after: The phase that each event leads to; others cannot happen.
-
+        takes: Whether incoming data is accepted.
+        starts: Whether a message may be started.
+        after: The next phase for each possible event.
     """
 
     name: str
@@ -103,7 +100,7 @@ STREAMING.after |= {DONE: IDLE, FINISH: FINISHING}
 DRAINING.after |= {STREAM: CLOSING, DONE: DRAINED, FINISH: FINISHING}
 DRAINED.after |= {START: DRAINING, FINISH: CLOSING}
 FINISHING.after |= {STREAM: FINISHING, DONE: CLOSING, FINISH: FINISHING}
-# A handler may close its connection, or lose it, and go on.
+# A handler may keep running after its connection is closed or lost.
 CLOSING.after |= dict.fromkeys((START, STREAM, DONE, FINISH), CLOSING)
 CLOSED.after |= dict.fromkeys((START, STREAM, DONE, FINISH, CLOSE), CLOSED)
 for _phase in PHASES:

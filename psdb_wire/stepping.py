@@ -1,10 +1,10 @@
-"""Running coroutines for a connection with as few turns of the event loop as can be.
+"""Eager execution of a connection's coroutines, to save event loop iterations.
 
-A task per message costs a task object and a turn of the loop; most commands finish without
-waiting for anything. So one long-lived task serves a connection: a coroutine's first step
-is made at once, with that task entered as the current one (asyncio's documented way for embedded
-coroutines), and only if it has to wait does the task itself go on with it. Timeouts and
-cancellation inside the coroutine see one and the same task throughout.
+A task per message costs a task object and a loop iteration, yet most commands finish without ever
+suspending. Each connection therefore has one long-lived task. A coroutine's first step runs
+immediately, with that task entered as the current task (asyncio's documented mechanism for embedded
+coroutines). Only if the coroutine suspends does the task take it over. Timeouts and cancellation
+inside the coroutine see the same task throughout.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ _leave_task = asyncio._leave_task  # noqa: SLF001 -- documented
 
 
 class Parker:
-    """A door one task waits at; opening it runs the task at once, not at the loop's next turn.
+    """A reusable future-like object whose `open` resumes the waiting task synchronously.
 
-    It speaks the protocol of asyncio's futures as far as a task needs it, and can be waited at
-    again and again.
+    A real future would resume it in the next loop iteration. This class implements only the part of
+    the future protocol that a task needs.
     """
 
     __slots__ = ("_asyncio_future_blocking", "_cancelled", "_context", "_loop", "wakeup")
@@ -34,12 +34,12 @@ class Parker:
         self._asyncio_future_blocking = False
         self._loop = loop
         self.wakeup: Callable[[Parker], object] | None = None
-        """Resumes the task that stands at the parker; None when none does."""
+        """Resumes the parked task; None if no task is parked."""
         self._context: contextvars.Context | None = None
         self._cancelled = False
 
     def open(self) -> None:
-        """Let the waiting task run until it next waits; no task may be running now."""
+        """Run the parked task until it next suspends. No other task may be running."""
         wakeup = self.wakeup
         if wakeup is not None:
             self.wakeup = None
@@ -51,18 +51,17 @@ class Parker:
         self.result()
 
     def get_loop(self) -> asyncio.AbstractEventLoop:
-        """Return the loop of the task that waits."""
         return self._loop
 
     def add_done_callback(
         self, wakeup: Callable[[Parker], object], *, context: contextvars.Context | None = None
     ) -> None:
-        """Take the waiting task's wakeup."""
+        """Store the parked task's wakeup callback."""
         self.wakeup = wakeup
         self._context = context
 
     def cancel(self, msg: object = None) -> bool:  # noqa: ARG002 -- the futures' signature
-        """Have the waiting task cancelled at the loop's next turn."""
+        """Cancel the parked task in the next loop iteration."""
         if self.wakeup is None:
             return False
         self._cancelled = True
@@ -77,13 +76,12 @@ class Parker:
 
 
 class Stepper:
-    """One task that runs coroutines one after another, each given to `run`.
+    """Runs coroutines one after another on a single long-lived task.
 
-    Cancelling `task` is for the coroutine it runs; the next one gets a task without a trace
-    of that. `cancel` is for good: what is given to `run` from then on is dropped.
+    Canceling `task` affects only the current coroutine; the next one starts with a clean
+    cancellation state. `cancel` is permanent: coroutines passed to `run` afterward are dropped.
 
-    `done(result, error)` is called as each ends, with its result or what it raised; it may
-    call `run` again.
+    `done(result, error)` is called when each coroutine finishes, and may call `run` again.
     """
 
     def __init__(
@@ -99,9 +97,9 @@ class Stepper:
         self.task: asyncio.Task[None] = loop.create_task(self._serve(), context=self._context)
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> None:
-        """Run a coroutine; the one before must have ended."""
+        """Run a coroutine. The previous one must have finished."""
         parker = self._parker
-        if parker.wakeup is None:  # the task runs, or has yet to start, and looks here first
+        if parker.wakeup is None:  # the task is running or not started, and checks `_fresh` next
             if self._ended:
                 coroutine.close()
                 return
@@ -129,12 +127,12 @@ class Stepper:
             _leave_task(self._loop, self.task)
         if self._waiting is None:
             self._done(result, failure)
-            del failure  # its traceback refers to this frame: they would keep each other
+            del failure  # break the cycle exception -> traceback -> frame
         else:
             parker.open()
 
     def cancel(self) -> None:
-        """Cancel what runs, and end."""
+        """Cancel the current coroutine and stop for good."""
         self._ended = True
         if self._fresh is not None:
             self._fresh.close()
@@ -143,7 +141,7 @@ class Stepper:
         self.task.add_done_callback(self._let_go)
 
     def _let_go(self, _task: asyncio.Task[None]) -> None:
-        """Refer no more to whom the outcomes went, who refers to this."""
+        """Drop the `done` callback, to break the reference cycle with its owner."""
         self._done = _nothing
 
     async def _serve(self) -> None:
@@ -167,31 +165,31 @@ class Stepper:
                 pass
             self._done(result, failure)
             cancelled = isinstance(failure, asyncio.CancelledError)
-            # The task may wait long for the next: a reply is large, and an error keeps its frames.
+            # The task may stay parked for long, so release the large reply or the error's frames.
             del work, result, failure
             if cancelled and self._fresh is None:
-                return  # a loop that shuts down waits for its cancelled tasks to end
+                return  # a loop that is shutting down waits for its canceled tasks
 
     async def _park(self) -> bool:
-        """Wait for work; False when the task was cancelled meanwhile and has to end."""
+        """Wait for work; return False if the task was canceled and must exit."""
         try:
             await self._parker
         except asyncio.CancelledError:
             if self._waiting is None:
                 return False
-            # It came during a first step, made outside: that coroutine's wait receives it.
+            # The cancellation arrived during an eager first step. Redeliver it to that coroutine.
             self.task.uncancel()
             self.task.cancel()
         return True
 
 
 def _nothing(_result: Any, _error: BaseException | None) -> None:
-    """Take an outcome that nobody waits for."""
+    """Discard an outcome."""
 
 
 @types.coroutine
 def _go_on(coroutine: Coroutine[Any, Any, T], yielded: Any) -> Generator[Any, Any, T]:
-    """Go on with a coroutine whose last step, made outside, yielded this."""
+    """Resume a coroutine whose previous step ran outside the task and yielded `yielded`."""
     while True:
         try:
             try:

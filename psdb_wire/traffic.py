@@ -1,4 +1,4 @@
-"""What went through a server's sockets."""
+"""Network traffic counters for `serverStatus`."""
 
 from __future__ import annotations
 
@@ -6,15 +6,13 @@ from psdb_wire.compression import COMPRESSORS
 
 
 class Traffic:
-    """Messages and bytes since the start, as they were sent: compressed ones are shorter so.
+    """Message and byte counts since startup. Compressed messages count with their wire size.
 
     Attributes:
-        requests: Messages that came in.
-        bytes_in: Their bytes.
-        bytes_out: Bytes of replies.
-        inflated: By compressor, the bytes of compressed messages before and after.
-        deflated: Likewise of replies.
-
+        requests: Number of messages received.
+        bytes_in, bytes_out: Bytes received and sent.
+        inflated: For each compressor, the bytes of requests before and after decompression.
+        deflated: For each compressor, the bytes of replies before and after compression.
     """
 
     __slots__ = ("bytes_in", "bytes_out", "deflated", "inflated", "requests")
@@ -25,13 +23,13 @@ class Traffic:
         self.deflated = {name: [0, 0] for name in COMPRESSORS}
 
     def inflate(self, name: str, before: int, after: int) -> None:
-        """Count a message that came compressed."""
+        """Count a decompressed request."""
         row = self.inflated[name]
         row[0] += before
         row[1] += after
 
     def deflate(self, name: str, before: int, after: int) -> None:
-        """Count a reply that was compressed."""
+        """Count a compressed reply."""
         row = self.deflated[name]
         row[0] += before
         row[1] += after

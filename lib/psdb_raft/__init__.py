@@ -1,1 +1,1 @@
-"""The consensus core: a deterministic state machine, sans I/O. See `core` for how it works."""
+"""The Raft consensus algorithm as a deterministic, sans-I/O state machine. Start with `core`."""

@@ -1,4 +1,4 @@
-"""Elections: pre-vote, vote, and the answers to both."""
+"""Leader election: the candidate's and the voter's side of PreVote and RequestVote."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from psdb_raft.values import Role
 
 
 def campaign(state: State, *, transfer: bool = False) -> None:
-    """Begin an election: with a pre-vote, or at once when the leader hands over."""
+    """Start an election with a pre-vote, or without one during a leadership transfer."""
     assert not state.is_leader, "a leader has no reason to campaign"
     if not state.is_electable:
         return
@@ -38,7 +38,7 @@ def _ask_before(state: State, term: int, *, standing: bool) -> None:
 
 
 def tick(state: State) -> None:
-    """While disks are saving votes, tell the others that this member stands: they wait."""
+    """Periodically announce the candidacy, so that voters wait while votes are being persisted."""
     state.heartbeat_elapsed += 1
     if state.heartbeat_elapsed >= state.settings.heartbeat_ticks:
         state.heartbeat_elapsed = 0
@@ -47,7 +47,7 @@ def tick(state: State) -> None:
 
 
 def _stand(state: State, *, transfer: bool) -> None:
-    """Begin a term and ask for votes; the own one counts when it is durable."""
+    """Start a new term and request votes. The member's own vote counts once it is durable."""
     state.leave_roles()
     state.role = Role.CANDIDATE
     state.begin_term(state.term + 1, vote=state.id)
@@ -77,20 +77,20 @@ def _has_lost(state: State, votes: dict[str, bool]) -> bool:
 
 
 def promise_saved(state: State) -> None:
-    """Let time count from now: the vote, for this member or another, is durable.
+    """Restart the election timer now that the vote, for this member or another, is durable.
 
-    How long a disk takes for that is no reason to begin a further election.
+    Time spent waiting for the disk must not trigger another election.
     """
     if state.vote is None or state.leader is not None:
         return
     state.draw_timeout()
     if state.vote == state.id:
-        state.timeout += 2 * state.save_ticks  # the others' disks are like this one, or slower
+        state.timeout += 2 * state.save_ticks  # the voters' disks may be as slow, or slower
         _count_vote(state, state.id, granted=True)
 
 
 def handle_pre_vote_response(state: State, message: PreVoteResponse) -> None:
-    """Count an answer to the pre-vote for the coming term; the first one of a voter counts."""
+    """Count a pre-vote response for the next term. Only a voter's first response counts."""
     if state.role is not Role.PRE_CANDIDATE or (message.granted and message.term != state.term + 1):
         return
     state.pre_votes.setdefault(message.sender, message.granted)
@@ -101,15 +101,14 @@ def handle_pre_vote_response(state: State, message: PreVoteResponse) -> None:
 
 
 def handle_vote_response(state: State, message: VoteResponse) -> None:
-    """Count a vote."""
     _count_vote(state, message.sender, granted=message.granted)
 
 
 def _count_vote(state: State, voter: str, *, granted: bool) -> None:
-    """Take in a vote of this term, in which this member has stood.
+    """Count a vote for this member's candidacy in the current term.
 
-    Votes count for as long as the term lasts and has no leader: voters with slow disks answer when
-    the candidate may be asking for the next election already.
+    Votes count as long as the term lasts and has no leader, because voters with slow disks may
+    respond after the candidate has already started the next pre-vote.
     """
     if state.votes is None:
         return
@@ -126,9 +125,9 @@ def _count_vote(state: State, voter: str, *, granted: bool) -> None:
 
 
 def answer_pre_vote(state: State, message: PreVote) -> None:
-    """Say whether this member would vote so; it promises nothing.
+    """Report whether this member would grant the vote, without changing its term or vote.
 
-    Refused while a leader is heard from: who cannot hear it shall not disturb the others.
+    It refuses while it hears from a leader, so that a partitioned member cannot disrupt the others.
     """
     granted = (
         message.term > state.term
@@ -147,7 +146,7 @@ def answer_pre_vote(state: State, message: PreVote) -> None:
 
 
 def _give_time(state: State, message: PreVote, *, backed: bool) -> None:
-    """Do not stand against a candidate that this member votes for, while votes are being saved."""
+    """Postpone this member's own campaign while the candidate it supports collects votes."""
     if state.is_leader:
         if state.transferee == message.sender:
             state.transfer_ticks = 0
@@ -157,7 +156,7 @@ def _give_time(state: State, message: PreVote, *, backed: bool) -> None:
 
 
 def answer_vote(state: State, message: Vote) -> None:
-    """Vote, once a term, for a log that is at least as up-to-date (§5.2, §5.4.1)."""
+    """Grant at most one vote per term, to a log at least as up-to-date (§5.2, §5.4.1)."""
     assert message.term == state.term
     granted = (
         state.vote in {None, message.sender}

@@ -1,41 +1,51 @@
-"""The consensus core of one member: `Raft`.
+"""The Raft state machine of one member: the `Raft` class.
 
-Theory of operation
--------------------
-The core is a state machine without clock, randomness, storage or network. Inputs are method calls
-(a message, a tick, a report of the driver's storage, an entry that the leader appended); outputs
-gather until the driver takes them as one `Ready`. It holds no entries: it knows the terms of the
-log's indexes, and orders ranges to be stored, removed and sent. The driver's journal holds lines
-that the leader made once; members store them verbatim, and a hash chain in the lines proves what
-this core believes: equal (index, term) means equal history (Log Matching).
+Design
+------
+The core has no clock, randomness, storage or network. Its inputs are method calls: a message, a
+tick, a storage report, or an entry that the leader appended. Its outputs accumulate until the
+*driver*, the code that does the I/O, collects them as one `Ready`.
 
-Names are those of the Raft paper (Ongaro, Ousterhout 2014) and thesis. What must hold:
+The core holds no entries. It tracks the term of each log index and tells the driver which ranges to
+store, truncate and send. The leader encodes each entry once and the other members store it
+verbatim. A hash chain through the entries verifies the Log Matching property: equal (index, term)
+implies equal history.
 
-- *Election Safety*: at most one leader a term. A member votes once a term; term and vote are
-  durable before the answer leaves, and a candidate counts its own vote only when it is durable.
-- *Leader Append-Only*: a leader takes nothing out of its log.
-- *Log Matching*: a follower takes entries only behind a position that it shares with the leader,
-  and removes what conflicts.
-- *Leader Completeness*: a voter refuses a candidate whose log is less up-to-date than its own; a
-  leader commits by counting only entries of its own term, and counts only what is durable, its
-  own disk included.
-- *State Machine Safety*: the commit index never falls, and nothing at or below it is removed.
-- *Membership*: one voter at a time; a configuration takes effect when it is appended and stops
-  doing so when it is removed; the next one waits until it is committed, the first one of a term
-  until an entry of that term is. A configuration is never asked who may vote for whom: members
-  answer anybody of their group.
-- *Reads*: leadership is confirmed by a majority after the question was asked, and only once an
-  entry of the leader's term is committed. There are no leases for reads: clocks are not trusted.
+Safety
+------
+Names and section numbers follow the Raft paper (Ongaro and Ousterhout, 2014) and Ongaro's thesis.
 
-Liveness: a pre-vote keeps a member that cannot win from raising the term; a leader that hears no
-majority for an election timeout steps down, so does one whose disk hangs; a member that hears a
-leader refuses elections, unless the leader itself asked for one (transfer).
+- *Election Safety*: there is at most one leader per term. A member votes once per term, its term
+  and vote are durable before it responds, and a candidate counts its own vote only once it is
+  durable.
+- *Leader Append-Only*: a leader never removes entries from its log.
+- *Log Matching*: a follower appends entries only after a position that it shares with the leader,
+  and truncates conflicting entries.
+- *Leader Completeness*: a voter rejects a candidate whose log is less up-to-date than its own. A
+  leader commits by counting replicas only for entries of its own term, and counts only durable
+  replicas, including its own.
+- *State Machine Safety*: the commit index never decreases, and no entry at or below it is
+  truncated.
+- *Membership*: one voter changes at a time. A configuration takes effect when it is appended and is
+  reverted if it is truncated. A change waits until the previous one, and an entry of the current
+  term, are committed. Members respond to any member of their group without consulting the
+  configuration.
+- *Reads*: a majority confirms leadership after the read was requested (ReadIndex), and only once an
+  entry of the leader's term is committed. There are no read leases, because clocks are not trusted.
 
-A message that leaves relies on nothing that is not durable: the core keeps it back until the
-driver reported `saved` or `durable`. So the driver sends what it is given at once. Reports name the
-object or the generation that they are about; a report about what was taken away meanwhile is
-ignored. An illegal transition is an assertion: the driver or a peer is broken, and going on would
-risk the log.
+Liveness
+--------
+PreVote keeps a member that cannot win from raising the term. A leader steps down if it hears from
+no majority for an election timeout (CheckQuorum) or if its disk hangs. A member that hears from a
+leader rejects vote requests, except during a leadership transfer.
+
+Durability
+----------
+The core holds a message back until the driver reports, through `saved_hard_state` or `durable_to`,
+that the state it depends on is durable. The driver can therefore send messages immediately. Each
+report identifies the hard state or log generation it refers to, and stale reports are ignored. An
+illegal transition fails an assertion: the driver or a peer is broken, and continuing would put the
+log at risk.
 """
 
 from __future__ import annotations
@@ -74,19 +84,17 @@ from psdb_raft.values import (
 
 
 class Raft(State):
-    """One member's core; see `State` for what may be read.
+    """One member's Raft state machine. `State` documents the readable attributes.
 
     Args:
         id_: This member's random id.
-        group: Id of the replica set; messages of another are dropped.
-        hard_state: As persisted, `HardState(0)` at first.
-        log: Terms of the log on disk (all of it durable).
-        configs: `(index, configuration)` of the log's configuration entries in order, before them
-            the one that the snapshot or manifest holds; empty for a member of no group yet.
-        commit: An index known to be committed (0 if unknown); applied already.
-        settings: Times and limits.
-        below: Random integer in [0, n).
-
+        group: The replica set's id. Messages from other groups are dropped.
+        hard_state: The persisted term and vote; `HardState(0)` for a new member.
+        log: The terms of the log on disk, all of which must be durable.
+        configs: The `(index, configuration)` of the snapshot or manifest, followed by those of the
+            log's configuration entries. Empty if the member has not joined a group.
+        commit: An index known to be committed and applied; 0 if unknown.
+        below: Returns a random integer in [0, n).
     """
 
     def __init__(
@@ -104,7 +112,7 @@ class Raft(State):
         super().__init__(id_, group, settings or Settings(), below)
         self.log = log or LogTable()
         self.term, self.vote, self.saved = hard_state.term, hard_state.vote, hard_state
-        if self.log.last_term > self.term:  # the file is older than the log: no vote is known
+        if self.log.last_term > self.term:  # stale hard state: no vote is known for that term
             self.term, self.vote = self.log.last_term, None
         assert commit <= self.log.last_index, "the log ends before what is committed"
         self.durable = self.log.last_index
@@ -119,7 +127,7 @@ class Raft(State):
     # -- inputs: time and messages -----------------------------------------------------------------
 
     def tick(self) -> None:
-        """Let one tick of time pass."""
+        """Advance logical time by one tick."""
         if self.frozen:
             self.frozen -= 1
         if self.is_saving:
@@ -130,10 +138,10 @@ class Raft(State):
             follower.tick(self)
 
     def step(self, message: Message) -> None:
-        """Take in a message; one of another group or for another member is dropped.
+        """Process a message. Messages for another group or member are dropped.
 
-        An `InstallSnapshot` is stepped by the driver that has received and verified the whole
-        snapshot; an `Append` with its lines as `payload`.
+        The driver passes an `InstallSnapshot` only after it has received and verified the whole
+        snapshot, and an `Append` with its entries as `payload`.
         """
         if message.group != self.group or message.to != self.id or message.sender == self.id:
             return
@@ -146,7 +154,7 @@ class Raft(State):
         _HANDLERS[type(message)](self, message)
 
     def _see_higher_term(self, message: Message) -> bool:
-        """Move to a higher term where the message calls for it; tell whether to go on with it."""
+        """Adopt a higher term if the message requires it; return whether to process it."""
         if isinstance(message, PreVote):
             return True
         if isinstance(message, PreVoteResponse) and message.granted:
@@ -160,7 +168,7 @@ class Raft(State):
         return True
 
     def _answer_old_term(self, message: Message) -> None:
-        """Tell a sender of an earlier term about the present one."""
+        """Reject a message from an earlier term, so that its sender learns the current one."""
         if isinstance(message, Append | Heartbeat | InstallSnapshot):
             answer: Message = AppendResponse(
                 group=self.group, sender=self.id, to=message.sender, term=self.term,
@@ -190,7 +198,7 @@ class Raft(State):
         if self.leader == message.sender and not self.is_leader:
             candidate.campaign(self, transfer=True)
 
-    # -- inputs: the driver's reports --------------------------------------------------------------
+    # -- inputs: reports from the driver -----------------------------------------------------------
 
     def saved_hard_state(self, hard_state: HardState) -> None:
         """Report that `Ready.hard_state` is durable."""
@@ -202,12 +210,11 @@ class Raft(State):
     def durable_to(self, index: int, generation: int) -> None:
         """Report that the log is durable up to `index`.
 
-        Args:
-            index: Last durable entry.
-            generation: That of the last `Truncate` or `Install` carried out when the report was
-                made (0 at first): reports of an earlier one say nothing. Report after each
-                `Truncate` and `Install` as well.
+        Also call this after each `Truncate` and `Install`.
 
+        Args:
+            generation: The generation of the last `Truncate` or `Install` executed before this
+                report, initially 0. Reports from an earlier generation are ignored.
         """
         if generation != self.generation:
             return
@@ -224,7 +231,7 @@ class Raft(State):
             self.acknowledge()
 
     def applied_to(self, index: int) -> None:
-        """Report that the driver applied the log up to `index`; the leader is told."""
+        """Report that the log is applied up to `index`. A follower notifies the leader."""
         assert index <= self.commit, "applied before it was committed"
         if index > self.applied:
             self.applied = index
@@ -232,64 +239,63 @@ class Raft(State):
                 self.acknowledge(always=True)
 
     def want_applied(self, index: int) -> None:
-        """Have the peers tell as soon as they have applied the log up to `index`."""
+        """Ask the peers to report as soon as they have applied the log up to `index`."""
         if self.is_leader and index > self.wanted:
             self.wanted = index
             leader.want_round(self)
 
     def compacted(self, index: int) -> None:
-        """Report that the driver removed entries up to `index` (applied ones)."""
+        """Report that the driver discarded the entries up to `index`, which must be applied."""
         assert index <= self.applied, "an entry not applied was removed"
         self.log.compact_to(index)
         while len(self.configs) > 1 and self.configs[1][0] <= index:
             self.configs.pop(0)
 
     def unreachable(self, peer: str) -> None:
-        """Report that messages to a peer were lost (its connection broke)."""
+        """Report that the connection to a peer broke, so messages may have been lost."""
         if self.is_leader:
             leader.unreachable(self, peer)
 
     def gone(self, peer: str) -> None:
-        """Report that a peer refuses connections: it is not handed the lead until it speaks."""
+        """Report that a peer refuses connections. It is no transfer target until it responds."""
         if self.is_leader:
             leader.gone(self, peer)
 
     def snapshot_finished(self, peer: str, index: int | None) -> None:
-        """Report the end of `Ready.snapshots`' transfer: the snapshot's index, None if it failed.
+        """Report the end of a snapshot transfer, with the snapshot's index or None on failure.
 
-        After a failure wait a while before reporting: another order follows at once.
+        Back off before reporting a failure, because the core requests another transfer at once.
         """
         if self.is_leader:
             leader.snapshot_finished(self, peer, index)
 
-    # -- inputs: the leader's driver ---------------------------------------------------------------
+    # -- inputs: client requests and administration ------------------------------------------------
 
     def appended(
         self, index: int, term: int, *, size_bytes: int = 0, config: Config | None = None
     ) -> None:
-        """Tell of an entry that the leader's driver appended to its own journal.
+        """Report an entry that the leader's driver appended to its own log.
 
-        The first one after winning an election is a no-op. No `await` may come between the check
-        that this member leads in `term` and the append.
+        The first entry after an election must be a no-op. There must be no `await` between checking
+        that this member leads in `term` and appending the entry.
 
         Args:
-            index: One more than the log's last.
-            term: The present term.
-            size_bytes: Of the line, for flow control.
-            config: What a configuration entry holds; `check_config` allowed it.
-
+            index: The previous last index plus one.
+            term: The current term.
+            size_bytes: The entry's size, for flow control.
+            config: The content of a configuration entry, approved by `check_config`.
         """
         leader.appended(self, index, term, config, size_bytes)
 
     def check_config(self, config: Config) -> str | None:
-        """Tell why a configuration may not be appended now, None when it may."""
+        """Return the reason why a configuration cannot be appended now, or None if it can."""
         return leader.check_config(self, config)
 
     def bootstrap(self, config: Config) -> Position:
-        """Found a group: return the position at which to append its first configuration.
+        """Create a new group; return the position for its first configuration entry.
 
-        Only for a member of no group; exactly one member of the new group does this. The driver
-        appends the entry with this index and term, reports it durable, and may campaign.
+        Exactly one member does this, and it must not belong to a group yet. The driver appends the
+        entry at that position, reports it as durable, and may then campaign.
         """
         assert not self.configs, "the group has been founded"
         assert self.role is Role.FOLLOWER
@@ -301,10 +307,10 @@ class Raft(State):
         return self.log.last
 
     def read_index(self, context: Any) -> None:
-        """Ask for a linearizable read; the answer comes in `Ready.reads` with this context.
+        """Request a linearizable read. The result arrives in `Ready.reads` with `context`.
 
-        Ask after the state to be served has been fixed, or serve state at or after the answer's
-        index. A member that does not lead answers at once with None.
+        Either fix the state to be served before calling this, or serve a state at or after the
+        result's index. On a non-leader the result is immediate and has no index.
         """
         if self.is_leader:
             leader.read_index(self, context)
@@ -312,10 +318,10 @@ class Raft(State):
             self.read_states.append(ReadState(context, None))
 
     def transfer(self, to: str | None = None) -> str | None:
-        """Hand leadership over, to a member or to the best one; tell why not, None if it began.
+        """Start a leadership transfer; return None, or the reason why it cannot start.
 
-        The driver takes no writes while `is_transferring`; that ends with a `Ready.role`, or after
-        an election timeout without success.
+        The target is `to`, or the most up-to-date electable member. The driver accepts no writes
+        while `is_transferring`, which ends with a `Ready.role` or after an election timeout.
         """
         if not self.is_leader:
             return "not the leader"
@@ -331,26 +337,26 @@ class Raft(State):
         return None
 
     def step_down(self, freeze_ticks: int = 0, cause: str = "stepped down") -> None:
-        """Step down at once, and do not campaign for a while; say why."""
+        """Step down immediately and do not campaign for `freeze_ticks`."""
         self.freeze(freeze_ticks)
         if self.is_leader:
             leader.step_down(self, cause)
 
     def freeze(self, ticks: int) -> None:
-        """Do not campaign for so many ticks; 0 ends that."""
+        """Do not campaign for this many ticks. 0 unfreezes the member."""
         self.frozen = ticks
 
     def rename(self, id_: str) -> None:
-        """Go by another id, by which this member has promised nothing: its folder is a copy."""
+        """Switch to a new id that has cast no vote, because the data directory is a copy."""
         assert not self.is_leader, "a leader has promised to lead"
         self.become_follower(self.term, None)
         self.id, self.vote, self.votes = id_, None, None
         self.outbox.clear()
 
     def campaign_now(self) -> None:
-        """Begin a pre-vote very soon: the leader's connection closed and cannot be reopened.
+        """Start a pre-vote soon, because the connection to the leader cannot be reestablished.
 
-        The leader is forgotten, so that this member may also grant the others' pre-votes.
+        The member forgets its leader, so that it can also grant the other members' pre-votes.
         """
         if not self.is_leader:
             if self.role is Role.FOLLOWER:
@@ -361,16 +367,20 @@ class Raft(State):
     # -- outputs -----------------------------------------------------------------------------------
 
     def ready(self) -> Ready:
-        """Take what is to be done; false when there is nothing.
+        """Collect the pending output. The result is falsy if there is none.
 
-        Call it after one or several inputs. The driver then, in any order but for these rules:
-        sends `messages` at once, to one peer in order (an `Append` with the lines of its range,
-        unless this member has left the message's term meanwhile); persists `hard_state`;
-        carries out `storage` one after the other, across bundles; applies up to `committed`
-        (synchronously, then `applied_to`). On `role`: a new leader finishes earlier storage
-        orders, applies the rest of its log, appends a no-op and reports it; it serves when
-        `is_serving`. One that stepped down takes back what it applied beyond `commit`, but its log
-        keeps the entries: only a `Truncate` removes any.
+        Call this after one or more inputs. The driver then does the following, in any order:
+
+        - Send `messages` immediately, in order for each peer. Attach its entries to an `Append`,
+          unless this member has left the message's term in the meantime.
+        - Persist `hard_state`.
+        - Execute `storage` sequentially, after the operations of earlier `Ready` objects.
+        - Apply the log up to `committed` synchronously, then call `applied_to`.
+
+        When `role` is set, a new leader finishes the pending storage operations, applies the rest
+        of its log, and appends and reports a no-op. It serves clients once `is_serving` is true. A
+        former leader undoes what it applied beyond `commit` but keeps those entries in its log:
+        only a `Truncate` removes entries.
         """
         if self.is_leader:
             leader.flush(self)

@@ -1,4 +1,4 @@
-"""The follower: takes in the leader's log and acknowledges what is durable."""
+"""The follower role: replicates the leader's log and acknowledges durable entries."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from psdb_raft.values import Config, Install, Position, Role, Store
 
 
 def tick(state: State) -> None:
-    """Let time pass; without a leader, campaign in the end."""
+    """Advance the election timer, and campaign when it expires."""
     behind = state.durable < state.log.last_index
     state.stalled = state.stalled + 1 if behind else 0
     state.elapsed += 1
@@ -25,7 +25,7 @@ def tick(state: State) -> None:
 
 
 def follow(state: State, leader: str) -> None:
-    """Note that the leader of this term was heard from."""
+    """Record contact from the current term's leader."""
     assert not state.is_leader, f"two leaders in term {state.term}: {state.id} and {leader}"
     assert state.leader in {None, leader}, f"two leaders in term {state.term}"
     if state.role is not Role.FOLLOWER:
@@ -35,7 +35,7 @@ def follow(state: State, leader: str) -> None:
 
 
 def handle_append(state: State, message: Append) -> None:
-    """Check that the logs match before the entries, repair, append (§5.3)."""
+    """Run the consistency check, truncate conflicting entries and append new ones (§5.3)."""
     follow(state, message.sender)
     if message.last_index > state.commit or message.previous_index > state.commit:
         if not _fits(state, message):
@@ -49,7 +49,7 @@ def handle_append(state: State, message: Append) -> None:
 
 
 def _fits(state: State, message: Append) -> bool:
-    """Tell whether the entry before the new ones is in this log; committed ones are."""
+    """Return whether this log has the entry preceding the new ones. Committed ones match."""
     if message.previous_index <= state.commit:
         return True
     return state.log.term_at(message.previous_index) == message.previous_term
@@ -68,7 +68,7 @@ def _reject(state: State, message: Append) -> None:
 
 
 def _take_entries(state: State, message: Append) -> None:
-    """Append what is new, after removing what conflicts."""
+    """Truncate conflicting entries and append the new ones."""
     runs = _runs_after(message.runs, max(state.commit, message.previous_index))
     first = state.log.first_difference(message.last_index, runs)
     if first is None:
@@ -87,7 +87,7 @@ def _take_entries(state: State, message: Append) -> None:
 
 
 def _runs_after(runs: tuple[tuple[int, int], ...], index: int) -> tuple[tuple[int, int], ...]:
-    """Return the runs of the entries above `index`."""
+    """Return the term runs of the entries after `index`."""
     found: list[tuple[int, int]] = []
     for first, term in runs:
         if first <= index + 1:
@@ -98,7 +98,7 @@ def _runs_after(runs: tuple[tuple[int, int], ...], index: int) -> tuple[tuple[in
 
 
 def handle_heartbeat(state: State, message: Heartbeat) -> None:
-    """Follow; learn the commit index."""
+    """Reset the election timer and advance the commit index."""
     follow(state, message.sender)
     state.commit_to(message.commit)
     state.wanted = max(state.wanted, message.wanted)
@@ -112,7 +112,7 @@ def handle_heartbeat(state: State, message: Heartbeat) -> None:
 
 
 def handle_snapshot(state: State, message: InstallSnapshot) -> None:
-    """Take over a snapshot, unless the log holds all of it already (§7)."""
+    """Install a snapshot, unless the log already contains its last entry (§7)."""
     follow(state, message.sender)
     position = Position(message.index, message.index_term)
     if position.index > state.commit:

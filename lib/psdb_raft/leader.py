@@ -1,4 +1,4 @@
-"""The leader: replication, commitment, quorum checks, reads, hand-over, changes of membership."""
+"""The leader role: replication, commit, CheckQuorum, ReadIndex, transfer and reconfiguration."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from psdb_raft.state import State
 from psdb_raft.values import Cause, Config, Member, ReadState, Resignation, Role, SendSnapshot
 
 _TAKEOVER_PATIENCE = 8
-"""After a hand-over that failed, the next try comes so much later."""
+"""After a failed leadership transfer, wait this many extra takeover intervals."""
 
 # -- leadership ------------------------------------------------------------------------------------
 
 
 def begin(state: State) -> None:
-    """Take the lead: the election is won."""
+    """Become the leader after winning an election."""
     assert state.votes is not None, "only who has stood in this term becomes its leader"
     assert not state.is_saving, "its own vote is durable"
     state.leave_roles()
@@ -31,14 +31,14 @@ def begin(state: State) -> None:
 
 
 def step_down(state: State, cause: str) -> None:
-    """Step down within the term."""
+    """Become a follower in the same term."""
     assert state.is_leader
     state.resigned = Resignation(cause)
     state.become_follower(state.term, None)
 
 
 def displaced(state: State, sender: str) -> None:
-    """Take note that a member brings a higher term, which ends this leadership."""
+    """Record why leadership ends when a message from `sender` has a higher term."""
     assert state.is_leader
     if state.transfer_sent and sender == state.transferee:
         state.resigned = Resignation(Cause.HANDED_OVER, sender)
@@ -47,7 +47,7 @@ def displaced(state: State, sender: str) -> None:
 
 
 def _watch_members(state: State) -> None:
-    """Have a progress for every other member of the configuration in effect, and no more."""
+    """Track the progress of exactly the other members of the current configuration."""
     known = state.progress
     state.progress = {
         member.id: known.get(member.id) or PeerProgress(next=state.log.last_index + 1)
@@ -57,7 +57,7 @@ def _watch_members(state: State) -> None:
 
 
 def tick(state: State) -> None:
-    """Let time pass: heartbeats, and the checks that take the lead away."""
+    """Advance time: send heartbeats, and step down if the quorum or the disk is lost."""
     for progress in state.progress.values():
         progress.silent_ticks += 1
     if _disk_hangs(state):
@@ -74,14 +74,14 @@ def tick(state: State) -> None:
 
 
 def _disk_hangs(state: State) -> bool:
-    """Tell whether the log made no way to the disk for too long, or it never came to serve."""
+    """Return whether the log has made no durable progress, or lacks its no-op, for too long."""
     idle = state.log.last_term == state.term and state.durable >= state.log.last_index
     state.stalled = 0 if idle else state.stalled + 1
     return state.stalled >= state.settings.disk_ticks
 
 
 def _hears_quorum(state: State) -> bool:
-    """Tell whether a majority was heard from within the election timeout (check-quorum)."""
+    """Return whether a majority responded within the election timeout (CheckQuorum)."""
     limit = state.settings.election_ticks
     return state.quorum_value(1, lambda progress: int(progress.silent_ticks < limit)) == 1
 
@@ -90,13 +90,13 @@ def _hears_quorum(state: State) -> bool:
 
 
 def flush(state: State) -> None:
-    """Send what the peers may have now: entries, the commit index, heartbeats."""
+    """Queue the entries, commit index updates and heartbeats that are due."""
     wanted, state.round_wanted = state.round_wanted, False
     if wanted:
         state.round += 1
     last = state.log.last_index
     for id_, progress in state.progress.items():
-        # Mostly a peer has been sent everything: that is seen without a call.
+        # Usually a peer is up to date, so check that inline and save the call.
         if progress.flow is not Flow.REPLICATE or progress.next <= last:
             while _send_entries(state, id_, progress):
                 pass
@@ -115,12 +115,12 @@ def flush(state: State) -> None:
 
 
 def want_round(state: State) -> None:
-    """Have a round of heartbeats go out with what is sent next."""
+    """Request a round of heartbeats in the next `flush`."""
     state.round_wanted = True
 
 
 def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
-    """Send one AppendEntries if the flow allows it; tell whether more may follow."""
+    """Send one AppendEntries if flow control allows it; return whether more can follow."""
     limits = state.settings
     full = progress.is_full(limits.window_messages, limits.window_bytes)
     nothing_new = progress.flow is Flow.REPLICATE and progress.next > state.log.last_index
@@ -157,11 +157,11 @@ def _append(state: State, to: str, previous: int, last: int) -> Append:
     )  # fmt: skip
 
 
-# -- answers ---------------------------------------------------------------------------------------
+# -- responses -------------------------------------------------------------------------------------
 
 
 def handle_append_response(state: State, message: AppendResponse) -> None:
-    """Take in how far a peer's log goes with the own one, or that it does not fit."""
+    """Advance a peer's match index, or handle its rejection."""
     progress = state.progress.get(message.sender)
     if progress is None:
         return
@@ -183,7 +183,7 @@ def handle_append_response(state: State, message: AppendResponse) -> None:
 
 
 def _handle_rejection(state: State, message: AppendResponse, progress: PeerProgress) -> None:
-    """Go back to where the logs may match; a stale answer says nothing."""
+    """Probe at the last index where the logs may match. Stale rejections are ignored."""
     if progress.flow is Flow.SNAPSHOT:
         return
     if progress.flow is Flow.REPLICATE:
@@ -197,7 +197,7 @@ def _handle_rejection(state: State, message: AppendResponse, progress: PeerProgr
 
 
 def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
-    """Note that a peer is there; send again what it may have missed."""
+    """Record that a peer is alive, and resend anything that it may have missed."""
     progress = state.progress.get(message.sender)
     if progress is None:
         return
@@ -211,7 +211,7 @@ def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
     elif progress.match < previous and state.log.term_at(previous) is None:
         progress.probe()
     elif progress.match < previous:
-        # Nothing new may be coming: an empty message shows the peer a gap, if there is one.
+        # No new entries may follow, so send an empty append to reveal any gap in the peer's log.
         state.send(_append(state, message.sender, previous, previous))
 
 
@@ -222,14 +222,14 @@ def _note_applied(state: State, progress: PeerProgress, applied: int) -> None:
 
 
 def unreachable(state: State, peer: str) -> None:
-    """Ask a peer where it stands: what was under way is lost."""
+    """Return to probing a peer, because the messages in flight to it are lost."""
     progress = state.progress.get(peer)
     if progress is not None and progress.flow is Flow.REPLICATE:
         progress.probe()
 
 
 def gone(state: State, peer: str) -> None:
-    """Hand leadership to somebody else, if this one was to have it."""
+    """Mark a peer as down, and cancel any leadership transfer to it."""
     progress = state.progress.get(peer)
     if progress is not None:
         progress.gone = True
@@ -238,7 +238,7 @@ def gone(state: State, peer: str) -> None:
 
 
 def snapshot_finished(state: State, peer: str, index: int | None) -> None:
-    """Probe after a snapshot, whose index is given or None: it failed, and is asked for again."""
+    """Resume probing after a snapshot. If it failed (`index` is None), another is requested."""
     progress = state.progress.get(peer)
     if progress is not None and progress.flow is Flow.SNAPSHOT:
         progress.probe(min(index, state.log.last_index) + 1 if index is not None else None)
@@ -248,7 +248,7 @@ def snapshot_finished(state: State, peer: str, index: int | None) -> None:
 
 
 def appended(state: State, index: int, term: int, config: Config | None, size: int) -> None:
-    """Take in an entry that the driver appended to its own log."""
+    """Record an entry that the driver appended to the leader's log."""
     assert state.is_leader, "only a leader appends"
     assert term == state.term, f"an entry of term {term} in term {state.term}"
     assert index == state.log.last_index + 1, f"entry {index} after {state.log.last_index}"
@@ -256,14 +256,14 @@ def appended(state: State, index: int, term: int, config: Config | None, size: i
         refusal = check_config(state, config)
         assert refusal is None, refusal
     state.log.append(term, size)
-    state.transfer_sent = False  # the target needs this entry as well before it campaigns
+    state.transfer_sent = False  # the target needs this entry too before it campaigns
     if config is not None:
         state.add_config(index, config)
         _watch_members(state)
 
 
 def advance_commit(state: State) -> None:
-    """Commit by counting: entries of the leader's own term only (§5.4.2)."""
+    """Advance the commit index by counting replicas, for the current term only (§5.4.2)."""
     index = state.quorum_value(state.durable, lambda progress: progress.match)
     if index <= state.commit or state.log.term_at(index) != state.term:
         return
@@ -279,7 +279,7 @@ def advance_commit(state: State) -> None:
 
 
 def read_index(state: State, context: Any) -> None:
-    """Confirm leadership by a round of heartbeats after the question (§6.4 of the thesis)."""
+    """Confirm leadership with a heartbeat round that starts after the request (thesis §6.4)."""
     if not state.is_serving:
         state.reads_early.append(context)
         return
@@ -294,11 +294,11 @@ def _confirm_reads(state: State) -> None:
         state.read_states.append(ReadState(context, index))
 
 
-# -- hand-over -------------------------------------------------------------------------------------
+# -- leadership transfer ---------------------------------------------------------------------------
 
 
 def can_take_over(state: State, member: Member) -> bool:
-    """Tell whether a member may be handed leadership."""
+    """Return whether a member is a valid target for a leadership transfer."""
     progress = state.progress.get(member.id)
     return (
         progress is not None
@@ -311,7 +311,7 @@ def can_take_over(state: State, member: Member) -> bool:
 
 
 def begin_transfer(state: State, to: str) -> None:
-    """Let a member catch up, then have it campaign."""
+    """Start a transfer: once the target has caught up, tell it to campaign."""
     state.transferee, state.transfer_ticks, state.transfer_sent = to, 0, False
     _try_transfer(state)
 
@@ -343,7 +343,7 @@ def _tick_transfer(state: State) -> None:
 
 
 def _transfer_target(state: State) -> str | None:
-    """Return a member of higher priority than the leader's own that is up-to-date."""
+    """Return the up-to-date member with the highest priority above the leader's, if any."""
     best: Member | None = None
     for member in state.config.members:
         better = member.priority > (best.priority if best is not None else state.priority)
@@ -357,7 +357,7 @@ def _transfer_target(state: State) -> str | None:
 
 
 def check_config(state: State, new: Config) -> str | None:
-    """Tell why a configuration cannot be appended now, None when it can."""
+    """Return the reason why a configuration cannot be appended now, or None if it can."""
     if not state.is_leader:
         return "not the leader"
     if not state.is_serving:

@@ -1,7 +1,8 @@
-"""What the core knows of the log: positions, never entries.
+"""The Raft core's view of the log: the terms and approximate sizes of entries, not their data.
 
-Terms only rise along a log, so a table of the runs of equal terms tells the term of every index;
-some marks of summed bytes tell about how large a range is.
+Terms never decrease along a log, so they are stored run-length encoded: a *run* is the `(first
+index, term)` of consecutive entries with one term. Sparse cumulative byte counts give the
+approximate size of any range.
 """
 
 from __future__ import annotations
@@ -15,19 +16,18 @@ _MARK_BYTES = 64 * 1024
 
 
 class LogTable:
-    """Terms and sizes of the entries after `before`, all in memory.
+    """The terms and sizes of the entries after `before`.
 
     Attributes:
-        before: Position before the first entry kept.
+        before: The position before the first retained entry.
         last_index: Index of the last entry.
-
     """
 
     def __init__(self, before: Position = START) -> None:
         self.restore(before)
 
     def restore(self, before: Position) -> None:
-        """Forget everything: the log is empty and begins after `before`."""
+        """Reset to an empty log that starts after `before`."""
         self.before = before
         self.last_index = before.index
         self._firsts: list[int] = []
@@ -38,16 +38,14 @@ class LogTable:
 
     @property
     def last_term(self) -> int:
-        """Term of the last entry."""
         return self._terms[-1] if self._terms else self.before.term
 
     @property
     def last(self) -> Position:
-        """Position of the last entry."""
         return Position(self.last_index, self.last_term)
 
     def term_at(self, index: int) -> int | None:
-        """Term of an entry, or of the position before the first; None for what is not known."""
+        """Return the term at `index`, which may be `before.index`; None if it is out of range."""
         if index == self.before.index:
             return self.before.term
         if not self.before.index < index <= self.last_index:
@@ -55,11 +53,10 @@ class LogTable:
         return self._terms[bisect_right(self._firsts, index) - 1]
 
     def append(self, term: int, size_bytes: int = 0) -> None:
-        """Take in the next entry."""
         self.extend(self.last_index + 1, ((self.last_index + 1, term),), size_bytes)
 
     def extend(self, last: int, runs: tuple[tuple[int, int], ...], size_bytes: int = 0) -> None:
-        """Take in entries up to `last`, given as runs of terms."""
+        """Append the entries up to `last`, given as term runs."""
         assert runs, "no entries"
         assert runs[0][0] == self.last_index + 1, "a gap in the log"
         for first, term in runs:
@@ -73,7 +70,7 @@ class LogTable:
             self._marks.add(last, self._bytes)
 
     def truncate_to(self, index: int) -> None:
-        """Remove the entries above `index`."""
+        """Remove the entries after `index`."""
         assert self.before.index <= index <= self.last_index
         self._bytes = self._bytes_at(index)
         self.last_index = index
@@ -83,7 +80,7 @@ class LogTable:
         self._marks.drop_above(index)
 
     def compact_to(self, index: int) -> None:
-        """Forget the entries up to `index`."""
+        """Discard the entries up to `index`."""
         term = self.term_at(index)
         if term is None or index <= self.before.index:
             return
@@ -100,7 +97,7 @@ class LogTable:
         self.before = Position(index, term)
 
     def runs(self, first: int, last: int) -> tuple[tuple[int, int], ...]:
-        """Return the runs of terms from `first` to `last`."""
+        """Return the term runs from `first` to `last`, inclusive."""
         if first > last:
             return ()
         assert self.before.index < first
@@ -114,7 +111,7 @@ class LogTable:
         return tuple(found)
 
     def first_difference(self, last: int, runs: tuple[tuple[int, int], ...]) -> int | None:
-        """Return the first index up to `last` where this log is not what `runs` say."""
+        """Return the first index up to `last` at which this log differs from `runs`, if any."""
         for number, (first, term) in enumerate(runs):
             end = runs[number + 1][0] - 1 if number + 1 < len(runs) else last
             index = first
@@ -131,8 +128,8 @@ class LogTable:
     def last_within(self, index: int, term: int) -> Position:
         """Return the last position at or before `index` whose term is at most `term`.
 
-        What another log holds at `(index, term)` can match nothing after it: its terms up to
-        there are no higher.
+        A log that has `term` at `index` has no higher term before it, so it cannot match this log
+        at any later position up to `index`.
         """
         index = min(index, self.last_index)
         while index > self.before.index:
@@ -144,17 +141,17 @@ class LogTable:
         return self.before
 
     def is_behind(self, index: int, term: int) -> bool:
-        """Tell whether a log that ends there is at least as up-to-date as this one (§5.4.1)."""
+        """Return whether a log ending at (index, term) is at least as up-to-date (§5.4.1)."""
         return (term, index) >= (self.last_term, self.last_index)
 
     # -- sizes -------------------------------------------------------------------------------------
 
     def bytes_between(self, after: int, last: int) -> int:
-        """About how many bytes the entries above `after` up to `last` take."""
+        """Estimate the size of the entries in (after, last]."""
         return self._bytes_at(last) - self._bytes_at(after)
 
     def fit(self, after: int, entries: int, size_bytes: int) -> int:
-        """Return the last index so that the entries above `after` keep to both limits; one fits."""
+        """Return the last index of the largest batch within both limits; at least one entry."""
         last = min(self.last_index, after + entries)
         low = after + 1
         if last <= low or self.bytes_between(after, last) <= size_bytes:
@@ -168,7 +165,7 @@ class LogTable:
         return low
 
     def _bytes_at(self, index: int) -> int:
-        """Sum the bytes up to an entry, between two marks by proportion."""
+        """Estimate the cumulative size up to `index` by interpolating between marks."""
         if index >= self.last_index:
             return self._bytes
         indexes, offsets = self._marks.indexes, self._marks.offsets

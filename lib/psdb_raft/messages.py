@@ -1,8 +1,8 @@
-"""Messages between the members of a group, and their plain form for the wire.
+"""Raft messages, and their conversion to and from plain values for the wire.
 
-Every message names its group, its sender, the member it is for, and the sender's term (that of a
-PreVote is the term it would campaign in). Entries travel beside an `Append`: `payload` is the
-driver's, never looked at here, and not part of the plain form.
+Every message carries its group, sender, recipient and the sender's term; a `PreVote` carries the
+term that the sender would campaign in. Log entries travel in the `payload` of an `Append`, which
+belongs to the driver. The core neither reads nor serializes it.
 """
 
 from __future__ import annotations
@@ -14,13 +14,12 @@ from msgspec import Struct
 
 
 class Message(Struct, frozen=True, kw_only=True):
-    """What all messages have.
+    """The fields common to all messages.
 
     Attributes:
-        group: Id of the replica set.
+        group: The replica set's id.
         sender, to: Member ids.
         term: The sender's term.
-
     """
 
     group: str
@@ -30,9 +29,10 @@ class Message(Struct, frozen=True, kw_only=True):
 
 
 class PreVote(Message, frozen=True, kw_only=True):
-    """Would you vote for me in this term, which I have not begun? My log ends there.
+    """Asks whether the recipient would vote for the sender in `term`, which has not started.
 
-    `standing`: I have begun it, with a majority behind me. No question: disks are saving votes.
+    With `standing` set it is instead an announcement that needs no response: the sender won the
+    pre-vote, has started the term, and is waiting for votes to be persisted.
     """
 
     last_index: int
@@ -41,13 +41,13 @@ class PreVote(Message, frozen=True, kw_only=True):
 
 
 class PreVoteResponse(Message, frozen=True, kw_only=True):
-    """Answer; `term` is that of the request if granted, else the voter's own."""
+    """`term` is the request's term if granted, otherwise the voter's current term."""
 
     granted: bool
 
 
 class Vote(Message, frozen=True, kw_only=True):
-    """RequestVote. `transfer`: the leader asked for this election."""
+    """RequestVote. `transfer` is set if the leader requested this election."""
 
     last_index: int
     last_term: int
@@ -55,25 +55,24 @@ class Vote(Message, frozen=True, kw_only=True):
 
 
 class VoteResponse(Message, frozen=True, kw_only=True):
-    """Answer; sent after the vote is durable."""
+    """The response to `Vote`. A granted vote is sent only once it is durable."""
 
     granted: bool
 
 
 class Append(Message, frozen=True, kw_only=True):
-    """AppendEntries: the entries after `previous_index` up to `last_index`, maybe none.
+    """AppendEntries: the entries in (previous_index, last_index], possibly none.
 
     Attributes:
         previous_index, previous_term: The position before the entries.
         last_index: Index of the last entry.
-        runs: `(first index, term)` of each run of entries of one term, ascending, the first with
-            `previous_index + 1`; empty without entries.
-        configs: `(index, fields)` of the entries that are configurations.
+        runs: The `(first index, term)` of each term among the entries, in ascending order and
+            starting at `previous_index + 1`. Empty if there are no entries.
+        configs: The `(index, fields)` of the configuration entries.
         commit: The leader's commit index.
-        size_bytes: Bytes of the lines, estimated; a driver may say it exactly.
-        payload: The lines, for the receiver's storage order. The sending driver reads them from
-            its journal: while core and message are of one term the leader's log only grows.
-
+        size_bytes: The estimated size of the entries. A driver may set the exact size.
+        payload: The entries, passed on to the recipient's `Store`. The sending driver reads them
+            from its log, which is append-only while the leader stays in the message's term.
     """
 
     previous_index: int
@@ -87,15 +86,14 @@ class Append(Message, frozen=True, kw_only=True):
 
 
 class AppendResponse(Message, frozen=True, kw_only=True):
-    """Answer to `Append` and `InstallSnapshot`, also sent when the applied index moves.
+    """The response to `Append` and `InstallSnapshot`; also reports a new applied index.
 
     Attributes:
-        match: The sender's durable log equals the leader's up to here; of a rejection, the
-            `previous_index` that did not fit.
-        rejected: The sender has no entry at `previous_index` of that term (or a higher term).
-        hint_index, hint_term: Of a rejection: the last position that may fit.
-        applied: The sender applied its log up to here.
-
+        match: The sender's durable log matches the leader's up to this index. In a rejection, the
+            `previous_index` that did not match.
+        rejected: The consistency check failed, or the sender has a higher term.
+        hint_index, hint_term: In a rejection, the last position that may match.
+        applied: The sender's applied index.
     """
 
     match: int
@@ -106,13 +104,12 @@ class AppendResponse(Message, frozen=True, kw_only=True):
 
 
 class Heartbeat(Message, frozen=True, kw_only=True):
-    """The leader lives; the receiver's log is committed up to `commit`.
+    """The leader's periodic heartbeat, which also carries the commit index.
 
     Attributes:
-        commit: Never above what the leader knows the receiver's log to match.
-        round: Echoed; confirms leadership for reads. 0: only the commit index matters.
-        wanted: Somebody waits until the receiver has applied its log up to here.
-
+        commit: Never greater than the recipient's match index.
+        round: Echoed in the response to confirm leadership for reads. 0 requests no response.
+        wanted: The leader is waiting for the recipient to apply the log up to this index.
     """
 
     commit: int
@@ -121,20 +118,17 @@ class Heartbeat(Message, frozen=True, kw_only=True):
 
 
 class HeartbeatResponse(Message, frozen=True, kw_only=True):
-    """Answer to a heartbeat."""
-
     round: int
     applied: int = 0
 
 
 class InstallSnapshot(Message, frozen=True, kw_only=True):
-    """A snapshot has arrived, in chunks of which only the drivers know; given to `Raft.step`.
+    """Announces to `Raft.step` a complete snapshot, which the drivers transferred in chunks.
 
     Attributes:
-        index, index_term: The last entry that the snapshot contains.
-        config_index, config: The configuration in effect there.
-        payload: The driver's, for the storage order.
-
+        index, index_term: The last entry that the snapshot includes.
+        config_index, config: The configuration in effect at that entry.
+        payload: Opaque driver data, passed on to `Install`.
     """
 
     index: int
@@ -145,7 +139,7 @@ class InstallSnapshot(Message, frozen=True, kw_only=True):
 
 
 class TimeoutNow(Message, frozen=True, kw_only=True):
-    """The leader hands over: campaign at once."""
+    """Tells the target of a leadership transfer to start an election immediately."""
 
 
 KINDS: dict[str, type[Message]] = {
@@ -161,7 +155,7 @@ KINDS: dict[str, type[Message]] = {
     "voteResponse": VoteResponse,
 }
 _LATER = frozenset({"standing"})
-"""Fields that members of earlier releases do not send."""
+"""Fields that earlier releases do not send."""
 _NAMES = {type_: name for name, type_ in KINDS.items()}
 _FIELDS = {
     type_: [name for name in type_.__struct_fields__ if name != "payload"]
@@ -171,7 +165,7 @@ _READ = {type_: attrgetter(*names) for type_, names in _FIELDS.items()}
 
 
 def to_fields(message: Message) -> dict[str, Any]:
-    """Return a message as plain values (numbers, strings, lists); `kind` names its type."""
+    """Serialize a message to numbers, strings and lists. `kind` names its type."""
     type_ = type(message)
     plain: dict[str, Any] = {"kind": _NAMES[type_]}
     plain.update(zip(_FIELDS[type_], _READ[type_](message), strict=True))
@@ -182,9 +176,9 @@ def to_fields(message: Message) -> dict[str, Any]:
 
 
 def from_fields(plain: dict[str, Any], payload: Any = None) -> Message:
-    """Read what `to_fields` wrote; `payload` for the messages that carry one.
+    """The inverse of `to_fields`. `payload` is for the message types that have one.
 
-    Raises KeyError, TypeError or ValueError for what is no message.
+    Raises KeyError, TypeError or ValueError for malformed input.
     """
     type_ = KINDS[plain["kind"]]
     values = {name: plain[name] for name in _FIELDS[type_] if name not in _LATER or name in plain}

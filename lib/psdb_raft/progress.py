@@ -1,4 +1,4 @@
-"""What a leader knows of a peer, and how much it may send it."""
+"""The leader's replication progress and flow control for each peer."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from dataclasses import dataclass, field
 
 
 class Flow(enum.Enum):
-    """How a leader sends to a peer.
+    """The replication state of a peer.
 
-    PROBE: one message, then wait: where the logs match is not known. REPLICATE: messages go out
-    before earlier ones are acknowledged, up to a window. SNAPSHOT: no entries until it has one.
+    PROBE: the match point is unknown, so one message is sent at a time.
+    REPLICATE: messages are pipelined, up to a window of unacknowledged ones.
+    SNAPSHOT: no entries are sent until the peer has a snapshot.
     """
 
     PROBE = "probe"
@@ -21,22 +22,20 @@ class Flow(enum.Enum):
 
 @dataclass(slots=True)
 class PeerProgress:
-    """A peer as its leader sees it.
+    """The leader's view of one peer.
 
     Attributes:
-        match: The peer's durable log equals the leader's up to here.
-        next: The next entry to send.
-        applied: The peer applied its log up to here.
-        flow: See `Flow`.
-        waiting: In PROBE: a message is out.
-        snapshot_index: In SNAPSHOT: the leader's first kept position when it began.
-        window: `(last index, bytes)` of each message that is out.
-        window_bytes: Their sum.
+        match: The peer's durable log matches the leader's up to this index.
+        next: Index of the next entry to send.
+        applied: The peer's applied index.
+        waiting: In PROBE, whether a message is in flight.
+        snapshot_index: In SNAPSHOT, the index before the leader's log when that state began.
+        window: The `(last index, bytes)` of each message in flight.
+        window_bytes: Their total size.
         commit_told: The highest commit index sent.
-        round: The highest heartbeat round answered.
-        silent_ticks: Ticks since it was heard from.
-        gone: Its process seems to be gone; it was not heard from since.
-
+        round: The highest heartbeat round acknowledged.
+        silent_ticks: Ticks since the peer's last message.
+        gone: Whether its process appears to be down. Cleared by its next message.
     """
 
     next: int
@@ -53,22 +52,22 @@ class PeerProgress:
     gone: bool = False
 
     def heard(self) -> None:
-        """Note that a message came from it."""
+        """Record a message from the peer."""
         self.silent_ticks = 0
         self.gone = False
 
     def probe(self, next_: int | None = None) -> None:
-        """Find out anew where the logs match, from `next_` or behind what matched."""
+        """Switch to PROBE, starting at `next_` but never at or before `match`."""
         self.next = max(self.match + 1, next_ or 0)
         self._begin(Flow.PROBE)
 
     def replicate(self) -> None:
-        """Send without waiting: the logs match up to `match`."""
+        """Switch to REPLICATE."""
         self.next = max(self.next, self.match + 1)
         self._begin(Flow.REPLICATE)
 
     def want_snapshot(self, index: int) -> None:
-        """Send nothing until it has a snapshot at or after `index`."""
+        """Switch to SNAPSHOT until the peer has a snapshot at or after `index`."""
         self._begin(Flow.SNAPSHOT)
         self.snapshot_index = index
 
@@ -79,7 +78,7 @@ class PeerProgress:
         self.window_bytes = 0
 
     def is_full(self, messages: int, size_bytes: int) -> bool:
-        """Tell whether nothing may be sent now."""
+        """Return whether flow control blocks further messages."""
         if self.flow is Flow.PROBE:
             return self.waiting
         if self.flow is Flow.SNAPSHOT:
@@ -87,7 +86,7 @@ class PeerProgress:
         return len(self.window) >= messages or self.window_bytes >= size_bytes
 
     def sent(self, last: int, size_bytes: int) -> None:
-        """Note that entries up to `last` went out."""
+        """Record that the entries up to `last` were sent."""
         if self.flow is Flow.PROBE:
             self.waiting = True
         else:
@@ -97,7 +96,7 @@ class PeerProgress:
             self.window_bytes += size_bytes
 
     def acknowledge(self, match: int) -> bool:
-        """Take in an acknowledgement; tell whether it says anything new."""
+        """Process an acknowledgment; return whether it advanced `match`."""
         while self.window and self.window[0][0] <= match:
             self.window_bytes -= self.window.popleft()[1]
         if match <= self.match:

@@ -1,6 +1,6 @@
-"""The state of one member and the transitions that every role shares.
+"""A Raft member's state, and the transitions shared by all roles.
 
-The roles' own behaviour is in `follower`, `candidate` and `leader`: functions that take this state.
+The modules `follower`, `candidate` and `leader` implement the roles as functions of this state.
 """
 
 from __future__ import annotations
@@ -25,35 +25,33 @@ from psdb_raft.values import (
 )
 
 _LEADERLESS_TIMEOUTS = 3
-"""So many election timeouts without a leader let a member of priority 0 campaign."""
+"""Election timeouts without a leader after which a member with priority 0 may campaign."""
 
 
 class State:
-    """Everything a member knows. Read by drivers, changed by the core only.
+    """A member's Raft state. Drivers may read it; only the core modifies it.
 
     Attributes:
-        id, group: This member, and the replica set.
-        settings: Times and limits.
-        term, vote: Promises made; `saved` says which of them are durable.
-        role, leader: The present role; the leader of this term, None while unknown.
-        log: Terms of the log, including what is ordered but not yet durable.
-        generation: Goes up whenever entries are taken away; see `Raft.durable`.
-        durable: The log is on this member's disk up to here.
-        matched: As a follower: the log equals that of this term's leader up to here.
-        commit: Everything up to here is committed.
-        applied: The driver applied the log up to here.
-        wanted: Somebody waits until this much is applied: here, or, as a leader, by its peers.
-        configs: `(index, configuration)` of those in the log, oldest first; the first one may be
-            older than the log. The last is in effect.
-        progress: As a leader: the peers, by id, in the order of the configuration.
-        transferee: As a leader: whom leadership is being handed to.
-        votes: Answers to this member's candidacy in this term; None when it has not stood, or the
-            election is over.
-        save_ticks: How long term and vote take to get durable: this time, or the last one.
-        resigned: Why it stepped down last, until the driver is told.
-        unwilling: Members that said they do not stand for election; set by the driver. Handing
-            leadership to them is not tried.
-
+        id, group: The ids of this member and its replica set.
+        term, vote: The current term and vote. `saved` holds their durable values.
+        role, leader: The current role, and this term's leader if known.
+        log: The terms of the log, including entries that are not durable yet.
+        generation: Incremented whenever entries are removed; see `Raft.durable_to`.
+        durable: The log is on this member's disk up to this index.
+        matched: Follower: the log matches the current leader's up to this index.
+        commit: The commit index.
+        applied: The driver has applied the log up to this index.
+        wanted: A client is waiting for this index to be applied here or, on a leader, by the peers.
+        configs: The `(index, configuration)` of each configuration in the log, oldest first. The
+            first may precede the log, and the last is in effect.
+        progress: Leader: the progress of each peer by id, in configuration order.
+        transferee: Leader: the target of the leadership transfer in progress.
+        votes: The responses to this member's candidacy in this term; None if it is not a candidate
+            in this term or the election is over.
+        save_ticks: Ticks taken so far by the current, or else the last, write of the hard state.
+        resigned: The reason for the last step-down, until it is reported to the driver.
+        unwilling: Members that declared themselves unelectable, which are never transfer targets.
+            Set by the driver.
     """
 
     def __init__(
@@ -95,7 +93,7 @@ class State:
         self.leaving = False
         self.takeover_wait = 0
         self.resigned: Resignation | None = None
-        # time
+        # timers, in ticks
         self.elapsed = 0
         self.timeout = 0
         self.leaderless = 0
@@ -103,7 +101,7 @@ class State:
         self.frozen = 0
         self.save_ticks = 0
         self.stalled = 0
-        # what the next bundle will say
+        # output for the next `Ready`
         self.outbox: list[Message] = []
         self.storage: list[StorageOrder] = []
         self.read_states: list[ReadState] = []
@@ -111,28 +109,28 @@ class State:
         self.progressed = False
         self.draw_timeout()
 
-    # -- questions ---------------------------------------------------------------------------------
+    # -- queries -----------------------------------------------------------------------------------
 
     @property
     def config(self) -> Config:
-        """The configuration in effect; empty before the first."""
+        """The configuration in effect; empty if there is none yet."""
         return self.configs[-1][1] if self.configs else Config(())
 
     @property
     def config_index(self) -> int:
-        """Index of the entry that brought the configuration in effect; 0 when there is none."""
+        """The log index of the configuration in effect; 0 if there is none."""
         return self.configs[-1][0] if self.configs else 0
 
     @property
     def is_leader(self) -> bool:
-        """Tell whether this member leads (it may not serve yet)."""
+        """Whether this member is the leader. It may not be serving yet."""
         return self.role is Role.LEADER
 
     @property
     def is_serving(self) -> bool:
-        """Tell whether it may serve: it leads, and an entry of its term is committed.
+        """Whether this member is the leader and has committed an entry of its term.
 
-        A member of priority 0 never serves; see `is_caretaker`.
+        A member with priority 0 never serves; see `is_caretaker`.
         """
         return self.is_leader and self.log.term_at(self.commit) == self.term and self.priority > 0
 
@@ -144,31 +142,31 @@ class State:
 
     @property
     def is_caretaker(self) -> bool:
-        """Tell whether it may campaign only to have somebody else lead.
+        """Whether this member may campaign, but only in order to pass leadership on.
 
-        A member of priority 0 can have the longest log; if nobody was elected for long, it leads
-        until a member that may lead has that log, and serves nobody meanwhile.
+        A member with priority 0 can have the longest log and so block all other candidates. After a
+        long time without a leader it leads, without serving, until an electable member catches up.
         """
         return self.priority == 0 and self.leaderless >= _LEADERLESS_TIMEOUTS
 
     @property
     def is_transferring(self) -> bool:
-        """Tell whether leadership is being handed over; new entries would only delay it."""
+        """Whether a leadership transfer is in progress. New entries would delay it."""
         return self.transferee is not None
 
     @property
     def hears_leader(self) -> bool:
-        """Tell whether a leader is known and was heard from within the election timeout."""
+        """Whether a known leader made contact within the election timeout."""
         return self.leader is not None and self.elapsed < self.settings.election_ticks
 
     @property
     def is_saving(self) -> bool:
-        """Tell whether term and vote are on their way to the disk."""
+        """Whether the current term or vote is not durable yet."""
         return self.saved.term != self.term or self.saved.vote != self.vote
 
     @property
     def is_electable(self) -> bool:
-        """Tell whether this member may campaign."""
+        """Whether this member may campaign."""
         member = self.config.find(self.id)
         return (
             member is not None
@@ -184,8 +182,7 @@ class State:
 
         Args:
             own: This member's value.
-            of: Reads a peer's.
-
+            of: Returns a peer's value.
         """
         voters = self.config.voters
         if not voters:
@@ -198,12 +195,12 @@ class State:
     # -- sending -----------------------------------------------------------------------------------
 
     def send(self, message: Message) -> None:
-        """Put a message into the outbox; it leaves once what it promises is durable."""
+        """Queue a message. It is released once the state it depends on is durable."""
         assert message.to != self.id, "a message to myself"
         self.outbox.append(message)
 
     def acknowledge(self, *, always: bool = False) -> None:
-        """Tell the leader how much of its log is durable here; only what is new, or `always`."""
+        """Report the durable match index to the leader if it advanced, or if `always` is set."""
         match = min(self.durable, self.matched)
         if self.leader is None or self.leader == self.id or not (always or match > self.acked):
             return
@@ -216,11 +213,11 @@ class State:
         )  # fmt: skip
 
     def take_sendable(self) -> list[Message]:
-        """Take out of the outbox what relies on nothing that is not durable.
+        """Remove and return the queued messages whose prerequisites are durable.
 
-        Nothing of a term leaves before the term is durable, no granted vote before the vote is;
-        a vote of an earlier term is dropped, it would not be heard. A granted pre-vote waits for
-        the disk as well: who is still saving one vote could not give another.
+        A message waits until its term is durable, and a granted vote until the vote is durable. A
+        granted vote from an earlier term is dropped, since it would be ignored. A granted pre-vote
+        also waits for the disk, because a member still persisting one vote could not cast another.
         """
         if not self.outbox:
             return []
@@ -232,7 +229,7 @@ class State:
                 continue
             waits = message.term > self.saved.term and message.term <= self.term
             if type(message) is PreVote:
-                waits = False  # it promises nothing
+                waits = False  # a pre-vote changes no persistent state
             if granted and self.saved != HardState(message.term, message.to):
                 waits = True
             elif type(message) is PreVoteResponse and message.granted:
@@ -240,10 +237,10 @@ class State:
             (self.outbox if waits else ready).append(message)
         return ready
 
-    # -- time --------------------------------------------------------------------------------------
+    # -- timers ------------------------------------------------------------------------------------
 
     def draw_timeout(self) -> None:
-        """Begin a new election timeout of random length."""
+        """Restart the election timer with a new random timeout."""
         self.elapsed = 0
         ticks = self.settings.election_ticks
         self.timeout = ticks + self.below(max(1, ticks // 2))
@@ -251,7 +248,7 @@ class State:
     # -- roles and terms ---------------------------------------------------------------------------
 
     def become_follower(self, term: int, leader: str | None) -> None:
-        """Follow, in this or a later term; whatever it held as a leader is given up."""
+        """Become a follower in this or a later term, discarding any leader state."""
         assert term >= self.term, "a term never goes back"
         if term > self.term:
             self.begin_term(term)
@@ -261,7 +258,7 @@ class State:
         self.draw_timeout()
 
     def begin_term(self, term: int, vote: str | None = None) -> None:
-        """Move to a later term: nobody is voted for, nothing matched with its leader."""
+        """Move to a later term, resetting the vote, the leader and the match index."""
         assert term > self.term, "a term begins once"
         self.term, self.vote = term, vote
         self.votes = None
@@ -269,7 +266,7 @@ class State:
         self.matched = self.acked = 0
 
     def leave_roles(self) -> None:
-        """Forget what a candidate or a leader keeps."""
+        """Discard the candidate and leader state, and fail the pending reads."""
         self.pre_votes = {}
         self.progress = {}
         self.transferee = None
@@ -285,7 +282,7 @@ class State:
     # -- log ---------------------------------------------------------------------------------------
 
     def truncate_to(self, index: int) -> None:
-        """Take away the entries above `index`: they conflict with the leader's."""
+        """Remove the entries after `index`, which conflict with the leader's log."""
         assert index >= self.commit, "what is committed is never taken away"
         assert not self.is_leader, "a leader takes nothing out of its log (Leader Append-Only)"
         self.log.truncate_to(index)
@@ -296,7 +293,7 @@ class State:
         self.storage.append(Truncate(index, self.generation))
 
     def restore_log(self, position: Position, config_index: int, config: Config) -> None:
-        """Let the log begin after a snapshot."""
+        """Reset the log to start after a snapshot."""
         self.log.restore(position)
         self.generation += 1
         self.durable = 0
@@ -304,13 +301,13 @@ class State:
         self.configs = [(config_index, config)]
 
     def commit_to(self, index: int) -> None:
-        """Raise the commit index, which never falls."""
+        """Advance the commit index. It never decreases."""
         assert index <= self.log.last_index, (
             f"commit {index} is beyond the log's end {self.log.last_index}: was the log lost?"
         )
         self.commit = max(self.commit, index)
 
     def add_config(self, index: int, config: Config) -> None:
-        """Put a configuration into effect: that of an entry just appended."""
+        """Put the configuration of a newly appended entry into effect."""
         assert index > self.config_index or not self.configs
         self.configs.append((index, config))

@@ -1,4 +1,4 @@
-"""Values of the consensus core: positions, configurations, settings, and the bundle of orders."""
+"""Raft's value types: log positions, configurations, settings, and the `Ready` output batch."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from psdb_raft.messages import Append, InstallSnapshot, Message
 
 
 class Role(enum.Enum):
-    """What a member is in its term."""
-
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"
@@ -21,7 +19,7 @@ class Role(enum.Enum):
 
 
 class Position(Struct, frozen=True, order=True):
-    """A place in the log: an entry's index and its term. `(0, 0)` is before the first."""
+    """A log position: an entry's index and term. `(0, 0)` precedes the first entry."""
 
     index: int
     term: int
@@ -31,12 +29,11 @@ START = Position(0, 0)
 
 
 class HardState(Struct, frozen=True):
-    """What a member promised and must not forget.
+    """The state that a member must persist before it responds to messages.
 
     Attributes:
         term: The latest term seen.
-        vote: Id of the member voted for in this term, None for nobody.
-
+        vote: Id of the member voted for in this term, if any.
     """
 
     term: int
@@ -44,13 +41,13 @@ class HardState(Struct, frozen=True):
 
 
 class Member(Struct, frozen=True):
-    """A member in a configuration.
+    """A member of a configuration.
 
     Attributes:
-        id: The random id of its dbpath.
-        voter: It counts for elections and commits; a member without a vote is a learner.
-        priority: 0 never campaigns; of several that could lead, the highest takes over.
-
+        id: The random id stored in its data directory.
+        voter: Whether it counts toward quorums. A non-voting member is a learner.
+        priority: Leadership moves to the electable member with the highest priority. A member with
+            priority 0 never serves as primary.
     """
 
     id: str
@@ -60,14 +57,12 @@ class Member(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """Who belongs to the group.
+    """The membership of a Raft group.
 
     Attributes:
-        members: All members; the order means nothing.
-        voters: Ids of the members that vote.
-        data: Anything the driver wants to find again with this configuration (plain values that
-            its messages can carry); the core never looks at it.
-
+        members: All members, in no particular order.
+        voters: Ids of the voting members.
+        data: Opaque, serializable driver data that is stored with the configuration.
     """
 
     members: tuple[Member, ...]
@@ -79,35 +74,34 @@ class Config:
         object.__setattr__(self, "voters", voters)
 
     def find(self, id_: str) -> Member | None:
-        """Return a member by id, None when it is not in this configuration."""
+        """Return the member with this id, if any."""
         return next((member for member in self.members if member.id == id_), None)
 
     def to_fields(self) -> dict[str, Any]:
-        """Return plain values, for a message, a manifest or an entry."""
+        """Serialize to plain values for a message, manifest or log entry."""
         rows = [[member.id, member.voter, member.priority] for member in self.members]
         return {"members": rows, "data": self.data}
 
     @classmethod
     def from_fields(cls, fields: dict[str, Any]) -> Config:
-        """Read what `to_fields` wrote."""
+        """The inverse of `to_fields`."""
         members = tuple(Member(id_, bool(voter), p) for id_, voter, p in fields["members"])
         return cls(members, fields.get("data"))
 
 
 class Settings(Struct, frozen=True):
-    """Times in ticks (the driver's tick is 50 ms), limits of what is under way.
+    """Timeouts, in ticks of 50 ms, and flow control limits.
 
     Attributes:
-        election_ticks: A follower that hears nothing campaigns after this many ticks and up to half
-            as many more, at random; a leader that hears no majority for so long steps down.
-        heartbeat_ticks: Between two heartbeats.
-        disk_ticks: A leader whose log does not get durable for so long steps down.
-        takeover_ticks: How often a leader looks for a member of higher priority to hand over to.
-        hurry_ticks: `campaign_now` waits less than this many ticks, at random, so that two members
-            that lose their leader together do not split the vote.
-        append_entries, append_bytes: Limits of one AppendEntries (one entry may be larger).
-        window_messages, window_bytes: Limits of what is sent to a peer and not acknowledged.
-
+        election_ticks: A follower campaigns after a random 1 to 1.5 times this many ticks without
+            contact. A leader steps down after this long without hearing from a majority.
+        heartbeat_ticks: The heartbeat interval.
+        disk_ticks: A leader steps down if its log makes no durable progress for this long.
+        takeover_ticks: How often a leader looks for a higher-priority member to transfer to.
+        hurry_ticks: The limit of the random delay in `campaign_now`, which keeps two members that
+            lose their leader at the same time from splitting the vote.
+        append_entries, append_bytes: Limits of one AppendEntries. A single entry may be larger.
+        window_messages, window_bytes: Limits of the unacknowledged data in flight to one peer.
     """
 
     election_ticks: int = 20
@@ -122,22 +116,20 @@ class Settings(Struct, frozen=True):
 
 
 class Truncate(Struct, frozen=True):
-    """Storage order: remove every entry above `to_index` (never a committed one)."""
+    """Storage operation: remove the entries after `to_index`, none of which is committed."""
 
     to_index: int
     generation: int
 
 
 class Store(Struct, frozen=True):
-    """Storage order: append entries `first` to `last` of a received AppendEntries.
+    """Storage operation: append entries from a received AppendEntries.
 
     Attributes:
-        first, last: Indexes, both included.
-        skip: How many entries at the message's beginning the log holds already; the entries to
-            append are those after them.
-        message: The message, with the driver's `payload`.
-        generation: See `Raft.durable`.
-
+        first, last: The range of indexes, inclusive.
+        skip: The number of leading entries in the message that the log already has.
+        message: The message, including the driver's `payload`.
+        generation: See `Raft.durable_to`.
     """
 
     first: int
@@ -148,9 +140,9 @@ class Store(Struct, frozen=True):
 
 
 class Install(Struct, frozen=True):
-    """Storage order: replace state and log by the received snapshot, atomically.
+    """Storage operation: atomically replace the state and the log with a received snapshot.
 
-    Durable when done: report `durable(message.index, generation)` then.
+    When it is durable, call `Raft.durable_to(message.index, generation)`.
     """
 
     message: InstallSnapshot
@@ -161,7 +153,7 @@ StorageOrder: TypeAlias = Truncate | Store | Install
 
 
 class Cause:
-    """Why a leader stepped down by itself, in words for people; a driver may have others."""
+    """Human-readable reasons for a step-down. A driver may supply others."""
 
     DISK_HANGS: Final = "the disk hangs"
     HANDED_OVER: Final = "handed over"
@@ -171,19 +163,18 @@ class Cause:
 
 
 class Resignation(Struct, frozen=True):
-    """Why a leader stepped down, and because of which member (its id)."""
+    """The reason for a step-down, and the id of the member that caused it, if any."""
 
     cause: str
     member: str | None = None
 
 
 class RoleChange(Struct, frozen=True):
-    """What the member is now. A leader of a new term has lost its earlier leadership meanwhile.
+    """The member's new role. A leader in a new term has lost its previous leadership first.
 
     Attributes:
-        role, term, leader: As they are now.
-        resigned: Why it stepped down before, None where there was none.
-
+        role, term, leader: The current values.
+        resigned: The reason for the preceding step-down, if there was one.
     """
 
     role: Role
@@ -193,20 +184,19 @@ class RoleChange(Struct, frozen=True):
 
 
 class ConfigChange(Struct, frozen=True):
-    """The configuration in effect now, and the index of its entry (0: none in the log)."""
+    """The configuration now in effect and its log index, which is 0 if it is not in the log."""
 
     index: int
     config: Config
 
 
 class ReadState(Struct, frozen=True):
-    """Answer to `Raft.read_index`.
+    """The result of `Raft.read_index`.
 
     Attributes:
-        context: As given.
-        index: Leadership was held after the question: a read of the state at or after this index is
-            linearizable. None: leadership was lost or never held.
-
+        context: The value passed to `read_index`.
+        index: Leadership was confirmed after the request, so a read at or after this index is
+            linearizable. None if the member is not, or no longer, the leader.
     """
 
     context: Any
@@ -214,9 +204,9 @@ class ReadState(Struct, frozen=True):
 
 
 class SendSnapshot(Struct, frozen=True):
-    """A peer needs entries that the log no longer has: send it a snapshot.
+    """A request to send a snapshot to a peer that needs entries the log no longer has.
 
-    The driver sends it in chunks and reports `Raft.snapshot_finished`.
+    The driver sends it in chunks and then calls `Raft.snapshot_finished`.
     """
 
     to: str
@@ -225,19 +215,18 @@ class SendSnapshot(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Ready:
-    """Everything the driver has to do now; see `Raft.ready` for the order.
+    """A batch of work for the driver. `Raft.ready` describes how to process it.
 
     Attributes:
-        messages: To send now; whatever they rely on is durable already. To one peer in this order.
-        hard_state: To persist; then report `Raft.saved` with this object.
-        storage: Orders to the log, to be carried out in order, also over several bundles.
-        committed: Apply up to this index: committed, and durable in this member's own log.
-        role: Set when role, term or leader changed.
-        config: Set when another configuration is in effect.
-        reads: Answers to `read_index`.
-        snapshots: Peers that need a snapshot.
-        progressed: A peer's match or applied index moved (a leader's waiters may go on).
-
+        messages: To be sent now, in order for each peer. Their prerequisites are durable.
+        hard_state: To be persisted and then passed to `Raft.saved_hard_state`.
+        storage: Log operations, to be executed in order, also across batches.
+        committed: Apply up to this index, which is committed and durable on this member.
+        role: Set if the role, term or leader changed.
+        config: Set if a different configuration is now in effect.
+        reads: The results of `read_index`.
+        snapshots: The peers that need a snapshot.
+        progressed: Whether a peer's match or applied index advanced, which may unblock waiters.
     """
 
     messages: list[Message] = field(default_factory=list)

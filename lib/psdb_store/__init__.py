@@ -1,1 +1,4 @@
-"""Floor 5: the storage engine: JSON journal and data files, records, indexes, versions."""
+"""The storage engine: write-ahead log, data files, MVCC records, indexes and transactions.
+
+`engine` is the entry point. All files on disk are checksummed JSON lines.
+"""

@@ -1,9 +1,9 @@
-"""Catalog operations of the leader: exclusive, logged, committed, and only then in effect.
+"""DDL operations on the primary: create, drop, rename and modify collections and indexes.
 
-An operation waits for the transactions that have used what it changes, while others may not begin
-to use it. Then it marks the collections it concerns as busy (writers wait), appends its entry and
-waits for the commit; the entry's `on_commit` makes it take effect and lets the writers go on. That
-happens in log order, whether or not the caller still waits. Operations run one after the other.
+Operations run one at a time. Each waits for the transactions that use its namespaces, and keeps new
+transactions out meanwhile. It then marks the affected collections as busy, which blocks writers,
+appends its log entry and waits for the commit. The entry's `on_commit` callback applies the change
+and unblocks the writers. That happens in log order, even if the caller has stopped waiting.
 """
 
 from __future__ import annotations
@@ -42,17 +42,16 @@ if TYPE_CHECKING:
 
 _NO_UUID: Final = bytes(16)
 Change: TypeAlias = Coroutine[Any, Any, None]
-"""A change of the catalog, asked for and not begun."""
+"""A catalog change that starts when it is awaited."""
 Waiting: TypeAlias = Callable[[], AbstractContextManager[None]]
-"""Entered while something waits that is not at work itself."""
+"""Creates a context manager that is entered while an operation is blocked."""
 
 
 class Changes:
-    """The catalog operations of one engine.
+    """The DDL operations of one engine.
 
     Attributes:
-        lock: Held by the one that is under way.
-
+        lock: Held by the operation in progress.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -66,19 +65,19 @@ class Changes:
         extra: Callable[[], None] | None = None,
         by: str = "",
     ) -> None:
-        """Log changes as one entry and wait until they took effect.
+        """Log catalog changes as one entry and wait until they are applied.
 
         Args:
-            changes: Collection and change, in order.
-            busy: Collections that writers must leave alone meanwhile.
-            extra: Called right after the changes took effect.
-            by: Who makes them, for the log: `migration`, or "" for a user's command.
-
+            changes: (collection, change) pairs, in order.
+            busy: Collections whose writers are blocked until then.
+            extra: Called right after the changes are applied.
+            by: The origin recorded in the log: `migration`, or "" for a user command.
         """
         engine = self._engine
         wall_ms = engine.world.clock.now_ms()
         placed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
-        effects = [  # what cannot be written down is found before anybody waits for it
+        # Encode first, so that an encoding error is raised before any writer is blocked.
+        effects = [
             b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
             for c, change in changes
         ]
@@ -109,9 +108,10 @@ class Changes:
 
     @asynccontextmanager
     async def _alone(self, *names: str) -> AsyncIterator[None]:
-        """Hold the lock when no transaction uses any of these collections or databases.
+        """Acquire the lock once no transaction uses any of these collections or databases.
 
-        It is not held while they end: one that makes collections needs it for its commit.
+        The lock is not held during the wait, because a transaction that creates collections needs
+        it to commit.
         """
         transactions = self._engine.transactions
         with transactions.held_off(names):
@@ -131,7 +131,7 @@ class Changes:
     async def create(
         self, db: str, name: str, options: Document, uuid: bytes | None = None, by: str = ""
     ) -> Collection:
-        """Create a collection or view; 48 when the name is taken. None makes a uuid."""
+        """Create a collection or view. Raises NamespaceExists (48) if the name is in use."""
         check_new_namespace(db, name)
         engine = self._engine
         async with self.lock:
@@ -149,7 +149,7 @@ class Changes:
         return created
 
     async def drop(self, c: Collection, ns: str, by: str = "") -> None:
-        """Drop a collection; its files go after the next checkpoint."""
+        """Drop a collection. Its files are removed after the next checkpoint."""
         async with self._alone(ns):
             self._check(c, ns)
             await self._log([(c, _drop(c))], [c], by=by)
@@ -157,7 +157,7 @@ class Changes:
     async def drop_database(
         self, db: str, known: Sequence[Collection] | None = None, by: str = ""
     ) -> None:
-        """Drop all collections of a database in one entry, or those of them that are given."""
+        """Drop a database's collections in one log entry, or only those in `known` if given."""
         async with self._alone(db):
             there = list(self._engine.catalog.by_name.get(db, {}).values())
             collections = there if known is None else [c for c in there if c in known]
@@ -171,9 +171,9 @@ class Changes:
     async def rename(
         self, c: Collection, ns: str, to_db: str, to_name: str, drop_target: bool, by: str = ""
     ) -> None:
-        """Rename a collection; 48 when the target exists and may not be dropped.
+        """Rename a collection. It keeps its UUID unless it moves to another database.
 
-        Within a database the uuid stays; between databases there is a new one.
+        Raises NamespaceExists (48) if the target exists and may not be dropped.
         """
         check_new_namespace(to_db, to_name)
         engine = self._engine
@@ -197,9 +197,9 @@ class Changes:
     async def set_options(
         self, c: Collection, ns: str, old: Document, options: Document, asked: Document
     ) -> bool:
-        """Replace a collection's options; False when they are not the old ones any more.
+        """Replace a collection's options; return False if they are no longer `old`.
 
-        What was `asked` for is told to readers of the log, even where nothing changes.
+        `asked` is the client's request. It is logged for oplog readers even if nothing changes.
         """
         async with self._alone(ns):
             self._check(c, ns)
@@ -224,13 +224,16 @@ class Changes:
         progress: builds.Progress = None,
         waiting: Waiting = nullcontext,
     ) -> Index:
-        """Build an index while writes go on, then commit it; an equal one is returned as it is.
+        """Build an index without blocking writes, then commit it.
 
-        The specification is as it is stored: without a collation the index has the binary order,
-        whatever the collection has (`index_spec.check` lets what a client asks for inherit that).
-        One that is being built already is waited for, and so is one that would conflict: it may
-        fail yet. What is not work but waiting, for commits above all, is within a `waiting()`.
-        Raises MongoError 11000 and others; then nothing is left behind.
+        An identical existing index is returned as is. If an identical or conflicting index is being
+        built, this build waits for it, since it may still fail. Waits, mainly for commits, happen
+        inside `waiting()`.
+
+        `spec` is in stored form: without a collation the index uses binary order, whatever the
+        collection's default is. (`specifications.check` adds the default to a client's request.)
+
+        Raises DuplicateKey (11000) and other errors; a failed build leaves nothing behind.
         """
         engine = self._engine
         self._check(c, ns)
@@ -257,7 +260,7 @@ class Changes:
 
     @contextmanager
     def _index_build_context(self, c: Collection) -> Iterator[None]:
-        """Say in an error that it ended the build of an index; the build is named as in MongoDB."""
+        """Add MongoDB's "Index build failed" context to errors."""
         try:
             yield
         except MongoError as error:
@@ -269,19 +272,20 @@ class Changes:
             raise error.with_context(context) from error
 
     def _existing(self, c: Collection, spec: Document) -> Index | None:
-        """Return the index that a specification repeats; raise on conflict."""
+        """Return the existing index identical to `spec`, if any. Raises on a conflict."""
         known = [*c.indexes.values(), *c.building.values()]
         name = same_or_conflict([index.spec for index in known], spec)
         return None if name is None else c.indexes[name]
 
     async def _finish_index(self, c: Collection, index: Index) -> None:
-        """Check the whole and log it, with the collection closed to writers."""
+        """Verify the finished index and log it, with writers blocked."""
         same_or_conflict([other.spec for other in c.indexes.values()], index.spec)
         with self._index_build_context(c):
             builds.check_finished(c, index)
 
         def attach() -> None:
-            # The change itself attached an empty index, as on other members: ours is full.
+            # Applying the change attached an empty index, as on a secondary. Replace it with the
+            # built one.
             builds.abandon(c, index)
             index.ready = True
             attach_index(c, index)
@@ -290,10 +294,13 @@ class Changes:
         await self._log([(c, change)], [c], attach)
 
     async def drop_index(self, c: Collection, ns: str, name: str) -> None:
-        """Drop an index; 27 when there is none, 72 for the `_id_` index."""
+        """Drop an index, or abort its build.
+
+        Raises IndexNotFound (27), or InvalidOptions (72) for the `_id_` index.
+        """
         if name in c.building and name not in c.indexes:
             await builds.stop(c.building[name])
-            if name not in c.indexes:  # it was not finished just now
+            if name not in c.indexes:  # the build was aborted before it finished
                 return
         async with self._alone(ns):
             self._check(c, ns)
@@ -305,7 +312,7 @@ class Changes:
             await self._log([(c, change)], [c])
 
     async def rollback_index(self, c: Collection, index: Index) -> None:
-        """Give up a claim to an index, which goes with its last one."""
+        """Release one command's reference to an index; drop the index if it was the last."""
         async with self._alone(c.ns):
             index.claims -= 1
             if not c.dropped and c.indexes.get(index.name) is index and not index.claims:
@@ -315,9 +322,9 @@ class Changes:
     async def set_index_options(
         self, c: Collection, ns: str, name: str, changes: Mapping[str, Any]
     ) -> None:
-        """Change `hidden`, `expireAfterSeconds`, `unique`, `prepareUnique` of an index.
+        """Change an index's `hidden`, `expireAfterSeconds`, `unique` or `prepareUnique` option.
 
-        A flag that is false and a None take the option away.
+        A value of False or None removes the option.
         """
         async with self._alone(ns):
             self._check(c, ns)
@@ -325,7 +332,7 @@ class Changes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"cannot find index {name} for ns {c.ns}")
             spec = dict(c.indexes[name].spec)
             asked = {"name": name, **changes}
-            if "unique" in changes:  # which ends `prepareUnique`, though nobody asks for that
+            if "unique" in changes:  # `unique` clears `prepareUnique` implicitly
                 asked.pop("prepareUnique", None)
             for option, value in changes.items():
                 if value is None or (type(value) is bool and not is_true(value)):
@@ -345,7 +352,7 @@ class Changes:
     # -- sessions --------------------------------------------------------------------------------
 
     async def forget_sessions(self, lsids: list[SessionId]) -> None:
-        """Drop the retryable-write records of sessions."""
+        """Remove the retryable-write records of these sessions."""
         known = [lsid for lsid in lsids if self._engine.sessions.get(lsid) is not None]
         if not known:
             return
@@ -354,20 +361,20 @@ class Changes:
             await self._log([(admin, {"forgetSessions": [lsid.value for lsid in known]})], [])
 
     def _check(self, c: Collection, ns: str) -> None:
-        """Raise 26 when the collection is no longer what the caller found under a name."""
+        """Raise NamespaceNotFound (26) if the collection was dropped or is no longer named `ns`."""
         if c.dropped or c.ns != ns:
             raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns not found: {ns}")
 
 
 def _drop(c: Collection) -> Document:
-    """Return the change that drops a collection, or a view, which it says."""
+    """Return the catalog change that drops a collection or view."""
     return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name}
 
 
 def _ahead(c: Collection, spec: Document) -> Awaitable[None] | None:
-    """Return what a new index waits for before it looks at those that are there.
+    """Return what a new index build must wait for before it checks the existing indexes.
 
-    That is a change under way, and the index being built that it repeats or conflicts with.
+    That is a catalog change in progress, or the build of an identical or conflicting index.
     """
     if c.busy is not None:
         return c.busy

@@ -1,13 +1,14 @@
-"""The storage engine of one dbpath: log, records, indexes, checkpoints, behind one object.
+"""The storage engine's entry point: one `Engine` per data directory.
 
-The primary executes a write on the state at once (`unit`), the log makes it durable and the commit
-index follows (`committed`). The parts have a job each, and each is there to be used directly:
+The primary applies a write to memory immediately (`unit`) and appends it to the write-ahead log,
+which is also the Raft log and the oplog. The caller then waits for the commit index to reach the
+entry (`committed`). The components are public attributes:
 
-- `state`: what the log has made, and how far it is applied and committed;
-- `writer`: appends the entries that are made here, or says why it does not;
-- `raft_log`: terms, entries of another leader, the commit index, truncation;
-- `log_reader`: committed entries, for as long as they are kept;
-- `checkpointer`: saves the state in the data files, which `startup` reads.
+- `state`: the in-memory state machine, with the applied and commit indexes;
+- `writer`: appends the entries that this member creates, or rejects writes;
+- `raft_log`: Raft's interface to the log (terms, replicated entries, commit, truncation);
+- `log_reader`: reads committed entries while they are retained;
+- `checkpointer`: saves the state to the data files, which `startup` loads.
 """
 
 from __future__ import annotations
@@ -48,25 +49,23 @@ from psdb_world import collector
 from psdb_world.hybrid_clock import HybridClock, number_of
 from psdb_world.ports import World
 
-__all__ = ["Engine", "LogEntry", "StoreOptions", "ReadView", "WriteUnit"]
+__all__ = ["Engine", "LogEntry", "ReadView", "StoreOptions", "WriteUnit"]
 
 LOCK_NAME: Final = "psdb.lock"
 
 
 class Engine:
-    """One store. Made by `Engine.open`.
+    """An open data directory. Create one with `Engine.open`.
 
     Attributes:
-        world, dbpath, options: As given.
-        clock: The hybrid clock that stamps entries.
-        member: Who this member is in its group, and what it promised.
-        state, catalog, sessions, versions: What the log has made.
-        journal: The log's files.
-        cold: Records that are not in memory.
-        writer, raft_log, log_reader, checkpointer, schedule: See above.
-        catalog_lock: Held by the change of the catalog that is under way.
-        transactions: Those that are open.
-
+        clock: The hybrid logical clock that timestamps log entries.
+        member: This member's id, Raft term and vote.
+        state, catalog, sessions, versions: The in-memory state built from the log.
+        journal: The files of the write-ahead log.
+        cold: The cache that evicts checkpointed records and reads them back.
+        schedule: Triggers background checkpoints.
+        catalog_lock: Held by the catalog change in progress.
+        transactions: The open transactions.
     """
 
     def __init__(
@@ -112,7 +111,7 @@ class Engine:
         self._release_lock = release_lock
         self._warming: asyncio.Task[None] | None = None
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     @classmethod
     async def open(
@@ -123,18 +122,15 @@ class Engine:
         clock: HybridClock | None = None,
         options: StoreOptions | None = None,
     ) -> Engine:
-        """Lock a dbpath, recover what is there, and be ready to read and write.
+        """Lock a data directory, run recovery, and return an engine that is ready for use.
 
         Args:
-            world: The ports.
-            dbpath: An absolute path; created when it is not there.
-            clock: The node's hybrid clock; None makes one.
-            options: Settings; None takes the defaults.
+            dbpath: An absolute path; created if it does not exist.
+            clock: The node's hybrid logical clock; None creates one.
 
         Raises:
-            MongoError: 98 DBPathInUse, 12 for a newer format.
-            StorageDamagedError: Something durable is damaged (301), with file and line.
-
+            MongoError: DBPathInUse (98), or UnsupportedFormat (12) for a newer file format.
+            StorageDamagedError: Durable data is corrupt. The error names the file and line.
         """
         clock, options = clock or HybridClock(world.clock), options or StoreOptions()
         make_durable_dirs(world.disk, dbpath)
@@ -155,7 +151,7 @@ class Engine:
         options = self.options
         if options.set_apart:
             collector.set_apart()
-        if options.alone:  # elected by its own vote
+        if options.alone:  # the only voter wins the election at once
             await self.member.advance(self.member.term + 1)
             await self.committed(self.raft_log.begin_term(self.member.term))
         if options.background:
@@ -165,11 +161,11 @@ class Engine:
 
     @property
     def is_closed(self) -> bool:
-        """It was closed, or is being."""
+        """Whether the engine is closed or closing."""
         return self.writer.is_closed
 
     async def close(self, *, save: bool = True) -> None:
-        """Save everything (or not), note the durable index, release the lock."""
+        """Run a final checkpoint if `save` is set, close the log and unlock the directory."""
         if self.is_closed:
             return
         self.writer.is_closed = True
@@ -190,7 +186,7 @@ class Engine:
     # -- catalog -------------------------------------------------------------------------------
 
     def databases(self) -> list[str]:
-        """Names of the databases that hold a collection or view, sorted."""
+        """Return the sorted names of the databases that contain a collection or view."""
         return sorted(self.catalog.by_name)
 
     def collections(self, db: str) -> list[Collection]:
@@ -198,38 +194,45 @@ class Engine:
         return [c for _, c in sorted(self.catalog.by_name.get(db, {}).items())]
 
     def collection(self, db: str, name: str) -> Collection | None:
-        """Return a collection or view, None when there is none."""
-        of_db = self.catalog.by_name.get(db)  # on the way of every command, several times
+        """Return a collection or view, or None if it does not exist."""
+        of_db = self.catalog.by_name.get(db)  # hot path: called several times per command
         return None if of_db is None else of_db.get(name)
 
     async def create_collection(
         self, db: str, name: str, options: Document, uuid: bytes | None = None, by: str = ""
     ) -> Collection:
-        """Create a collection with its `_id_` index, or a view; 48 when the name is taken."""
+        """Create a collection or view. Raises NamespaceExists (48) if the name is in use."""
         return await self._changes.create(db, name, options, uuid, by)
 
-    # The names are taken when a change is asked for: it may have to wait, and they may change.
+    # The following methods are not coroutines, so that they capture `c.ns` when called: the
+    # collection may be renamed while the change waits.
 
     def drop_collection(self, c: Collection, by: str = "") -> Change:
-        """Drop a collection or view; 26 when it is gone, or renamed, before its turn."""
+        """Drop a collection or view.
+
+        Raises NamespaceNotFound (26) if it is dropped or renamed while the change waits.
+        """
         return self._changes.drop(c, c.ns, by)
 
     def drop_database(
         self, db: str, known: Sequence[Collection] | None = None, by: str = ""
     ) -> Change:
-        """Drop all of a database's collections in one entry, or those of them that are given."""
+        """Drop a database's collections in one log entry, or only those in `known` if given."""
         return self._changes.drop_database(db, known, by)
 
     def rename_collection(
         self, c: Collection, to_db: str, to_name: str, drop_target: bool = False, by: str = ""
     ) -> Change:
-        """Rename a collection; 48 when the target exists and `drop_target` is not set."""
+        """Rename a collection.
+
+        Raises NamespaceExists (48) if the target exists and `drop_target` is not set.
+        """
         return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by)
 
     def set_options(
         self, c: Collection, options: Document, asked: Document | None = None
     ) -> Coroutine[Any, Any, bool]:
-        """Replace a collection's options (`collMod`); False when others came first."""
+        """Replace a collection's options (`collMod`); return False if they changed meanwhile."""
         return self._changes.set_options(c, c.ns, c.options, options, asked or {})
 
     def create_index(
@@ -239,15 +242,15 @@ class Engine:
         progress: Progress = None,
         waiting: catalog_changes.Waiting = nullcontext,
     ) -> Coroutine[Any, Any, Index]:
-        """Build an index over a live collection; see `changes.Changes.create_index`."""
+        """Build an index without blocking writes; see `Changes.create_index`."""
         return self._changes.create_index(c, c.ns, spec, progress, waiting)
 
     def drop_index(self, c: Collection, name: str) -> Change:
-        """Drop an index by name; one that is being built is given up, and its builder told 276."""
+        """Drop an index. A build in progress fails with IndexBuildAborted (276)."""
         return self._changes.drop_index(c, c.ns, name)
 
     def rollback_index(self, c: Collection, index: Index) -> Change:
-        """Drop an index for a command that failed, unless others were told that it is there."""
+        """Drop an index created by a failed command, unless another command relies on it."""
         return self._changes.rollback_index(c, index)
 
     def set_index_options(self, c: Collection, name: str, changed: Mapping[str, Any]) -> Change:
@@ -255,30 +258,30 @@ class Engine:
         return self._changes.set_index_options(c, c.ns, name, changed)
 
     def forget_sessions(self, lsids: list[SessionId]) -> Change:
-        """Drop retryable-write records of expired sessions, on all members."""
+        """Remove the retryable-write records of expired sessions, on all members."""
         return self._changes.forget_sessions(lsids)
 
     # -- writing ---------------------------------------------------------------------------------
 
     @property
     def log_end(self) -> int:
-        """Index of the last entry appended; replies wait for it to be committed."""
+        """Index of the last appended entry. Replies wait until it is committed."""
         return self.journal.end.index
 
     @property
     def commit_index(self) -> int:
-        """Everything up to it is committed and will not be undone."""
+        """Index of the last committed entry. Entries up to it are never rolled back."""
         return self.versions.commit_index
 
     def unit(self, by: str = "", unsharded: Collection | None = None) -> WriteUnit:
-        """Begin a write unit. No `await` may come before its `commit` or `abort`.
+        """Begin a write unit. There must be no `await` before its `commit` or `abort`.
 
         Args:
-            by: Who writes, for the log: a user's command by its name, or what `entry` names
-                beside them; "" for what the server notes for itself.
+            by: The origin recorded in the log: a command name, an internal origin listed in
+                `log.entry`, or "" for the server's own bookkeeping.
             unsharded: A collection that the caller knows to have no shard key.
 
-        Raises the final error after the disk failed, 10107 while not primary.
+        Raises NotWritablePrimary (10107) on a non-primary, or the fatal error after a disk failure.
         """
         writer = self.writer
         if writer.refusal is not None:
@@ -288,19 +291,19 @@ class Engine:
         return WriteUnit(writer, self.clock.next(), by, unsharded)
 
     async def room(self) -> None:
-        """Wait while too many bytes of the log are not committed; call before a large write."""
+        """Apply backpressure before a large write: wait while too much log is uncommitted."""
         while self.versions.tail_bytes > self.options.uncommitted_bytes:
             await self.committed(self.versions.tail[0].index)
 
     async def committed(self, index: int, *, lone: bool = False) -> None:
-        """Return when the log is committed up to `index`.
+        """Wait until the log is committed up to `index`.
 
         Args:
-            index: Log index.
-            lone: Nobody else is writing, so there is nothing to wait for and write together:
-                a member that is `alone` may then sync on the loop's own thread (decision 0008).
+            lone: There is no concurrent writer, so group commit would gain nothing. A standalone
+                member may then fsync on the event loop thread (decision 0008).
 
-        Raises the final error when the log failed first, 189 when the entry was undone.
+        Raises the fatal error if the disk fails first, or PrimarySteppedDown (189) if the entry is
+        rolled back.
         """
         versions, writer = self.versions, self.writer
         if index <= versions.commit_index:
@@ -315,29 +318,29 @@ class Engine:
         try:
             await waiter
         finally:
-            del waiter  # it keeps its error, whose traceback refers to this frame
+            del waiter  # break the cycle future -> exception -> traceback -> frame
 
     def fail_disk(self, error: BaseException, what: str) -> None:
-        """Take note that something the member relies on could not be written."""
+        """Reject all further writes because `what` could not be written to disk."""
         self.writer.fail(disk_failure(error, what))
 
-    # -- the past --------------------------------------------------------------------------------
+    # -- read views and history ------------------------------------------------------------------
 
     def view(self, time: Timestamp | None = None) -> ReadView:
-        """Open a view; close it after use.
+        """Open a read view. The caller must close it.
 
         Args:
-            time: A cluster time that has come, and all up to it is committed. None shows the latest
-                state, committed or not.
+            time: A cluster time that has passed and up to which the log is committed. None selects
+                the latest state, including uncommitted writes.
 
-        Raises MongoError 239 when history does not go back that far.
+        Raises SnapshotTooOld (239) if `time` is older than the retained history.
         """
         if time is None:
             return self.versions.open_view(self.state.last_at)
         return self.versions.open_view(number_of(time))
 
     def keep_log(self, size_bytes: int | None, retention_ms: int | None) -> None:
-        """Change how much of the log is kept for readers; None leaves a setting as it is."""
+        """Change the oplog's size and minimum retention. None leaves a setting unchanged."""
         options = self.options
         self.options = replace(
             options,
@@ -347,7 +350,7 @@ class Engine:
         self.journal.configure(self.options)
 
     def keep_history(self, history_ms: int) -> None:
-        """Change for how long what is superseded from now on is kept for views at a past time."""
+        """Change how long superseded versions are retained for reads at a past time."""
         self.options = replace(self.options, history_ms=history_ms)
         self.versions.history_ms = history_ms
         self.versions.collect()
@@ -355,7 +358,7 @@ class Engine:
     # -- checkpoints -----------------------------------------------------------------------------
 
     async def checkpoint(self) -> None:
-        """Save everything up to the log's end in the data files."""
+        """Save the state as of the end of the log to the data files."""
         try:
             await self.checkpointer.run()
             self.transactions.forget_old_names()
@@ -369,17 +372,17 @@ class Engine:
         try:
             await self.checkpoint()
         except MongoError as error:
-            # One during which the member stepped down is nothing: the next saves what became of it.
+            # A failure caused by a step-down is harmless: the next checkpoint saves the state.
             say = self.log.info if self.writer.failure is None else self.log.error
             say(7100004, "A checkpoint failed", error=error.message)
 
     def stats(self) -> Document:
-        """Figures for `serverStatus` and tests; sizes in bytes."""
+        """Return the metrics for `serverStatus`. Sizes are in bytes."""
         return statistics.of_engine(self)
 
 
 def _lock(world: World, dbpath: str) -> Callable[[], None]:
-    """Lock a dbpath for this process; 98 when another has it."""
+    """Lock a data directory. Raises DBPathInUse (98) if another process holds the lock."""
     try:
         return world.disk.lock(f"{dbpath}/{LOCK_NAME}")
     except BlockingIOError as error:

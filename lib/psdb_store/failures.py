@@ -1,4 +1,4 @@
-"""How the storage engine fails: damage on disk, a disk that fails, files of a newer PSDB."""
+"""Storage errors: corrupt files, failed disk writes and unsupported file formats."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from psdb_base.errors import Code, MongoError
 
 
 class StorageDamagedError(MongoError):
-    """A file holds something that a crash cannot explain; the process must not go on.
+    """A file is corrupt in a way that a crash cannot explain. The process must stop.
 
     Attributes:
-        path: The damaged file.
-        line: Number of the first bad line, from 1; 0 when the file as a whole is wrong.
-
+        path: The corrupt file.
+        line: The 1-based number of the first bad line; 0 if no single line is at fault.
     """
 
     def __init__(self, path: str, line: int, reason: str) -> None:
@@ -24,7 +23,7 @@ class StorageDamagedError(MongoError):
 
 
 def newer_format(path: str, found: object, known: int) -> MongoError:
-    """Make the refusal of a file that a newer PSDB wrote."""
+    """Return the error for a file written by a newer version of PSDB."""
     return MongoError(
         Code.UNSUPPORTED_FORMAT,
         f"{path}: format {found!r} is not known to this version of PSDB, which reads {known}",
@@ -32,7 +31,7 @@ def newer_format(path: str, found: object, known: int) -> MongoError:
 
 
 def unknown_kind(index: int, kind: str) -> MongoError:
-    """Make the refusal of a log entry that means more than its effects alone would."""
+    """Return the error for a log entry whose kind this version cannot apply."""
     return MongoError(
         Code.UNSUPPORTED_FORMAT,
         f"log entry {index} is of kind '{kind}', which this version of PSDB cannot carry out",
@@ -40,7 +39,7 @@ def unknown_kind(index: int, kind: str) -> MongoError:
 
 
 def disk_failure(error: BaseException, what: str) -> MongoError:
-    """Make the error that every later write gets after `what` could not be written."""
+    """Return the fatal error that all writes get after `what` could not be written."""
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return MongoError(
             Code.OUT_OF_DISK_SPACE,

@@ -1,4 +1,4 @@
-"""A latch: closed until it is opened once, and many may wait for that."""
+"""A one-shot event that can be awaited directly."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Generator
 
 
 class Latch:
-    """Awaitable until `open()`; a waiter that is cancelled does not disturb the others."""
+    """Blocks waiters until `open()` is called. Canceling a waiter does not affect the others."""
 
     __slots__ = ("_opened", "_waiters")
 
@@ -22,7 +22,7 @@ class Latch:
             yield from waiter
 
     def open(self) -> None:
-        """Let everybody through, in the order of their arrival."""
+        """Wake all waiters in arrival order. Later waits return immediately."""
         self._opened = True
         waiters, self._waiters = self._waiters, []
         for waiter in waiters:

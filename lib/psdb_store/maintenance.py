@@ -1,4 +1,4 @@
-"""Looking after a dbpath: its data files written anew, everything read again, its disk's room."""
+"""Administrative operations on a data directory: compaction, verification and disk usage."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from psdb_store.records.collection import Collection
 
 
 async def compact(engine: Engine, c: Collection) -> None:
-    """Write a collection's data file anew without what no longer counts."""
+    """Rewrite a collection's data file without its superseded and deleted records."""
     c.rewrite = True
     await engine.checkpoint()
 
 
 async def verify_files(engine: Engine, c: Collection) -> None:
-    """Read a collection's file and the whole journal again; 301 when something is damaged."""
+    """Verify a collection's data file and the whole log.
+
+    Raises DataCorruptionDetected (301) if either is corrupt.
+    """
     await engine.checkpointer.verify(c)
     unpin = engine.log_reader.pin(engine.journal.first_index - 1)
     try:
@@ -23,5 +26,5 @@ async def verify_files(engine: Engine, c: Collection) -> None:
 
 
 def disk_space(engine: Engine) -> tuple[int, int]:
-    """Bytes used and bytes in all of the file system below the dbpath."""
+    """Return the used and total bytes of the file system that holds the data directory."""
     return engine.world.disk.space(engine.dbpath)

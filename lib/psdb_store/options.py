@@ -1,4 +1,4 @@
-"""What can be set about a store, with the figures that hold when nothing is said."""
+"""The storage engine's settings and their defaults."""
 
 from __future__ import annotations
 
@@ -13,34 +13,33 @@ _SEGMENT_BYTES_MIN: Final = 1024 * 1024
 
 
 class StoreOptions(Struct, frozen=True):
-    """Settings of one engine.
+    """The settings of one engine.
 
     Attributes:
-        alone: The member is its group's only voter: what is durable is committed, and `open`
-            elects itself at once. Otherwise the Raft driver moves the commit index.
-        background: Run checkpoints by log size and time; off, only `checkpoint()` does.
-        segment_bytes: A journal segment is closed when it has grown beyond this. A start verifies
-            the last one whole, however much of it the data files hold.
-        oplog_bytes: Journal kept for oplog readers; older segments go at checkpoints.
-        oplog_retention_ms: Journal younger than this is kept whatever its size.
-        checkpoint_log_bytes: A checkpoint begins when the log grew by this since the last.
-        checkpoint_seconds: And after this time, if anything was written.
-        quiet_seconds: After this much quiet the durable index is noted in the journal.
-        pad_after_writes: After so many writes without such quiet, small ones go over blanks.
-        pad_bytes: So many blanks are written at a time.
-        slice_documents: Long work gives the loop a turn after this many documents.
-        compact_garbage_bytes: No data file with less garbage than this is compacted.
-        uncommitted_bytes: `room()` waits while more log than this is not committed.
-        recent_bytes: Newest log lines kept in memory for oplog readers.
-        block_bytes: Files are read in blocks of this size.
-        cache_bytes: Saved records may take so many bytes of memory; others are read back.
-        eager_documents: A larger collection's records are read in when the store serves already.
-        history_ms: How long what was superseded is kept for views at a past time.
-        history_bytes: It is let go earlier when it has grown beyond this.
-        set_apart: Have the garbage collector look no more at what was loaded (a process-wide
-            effect).
-        on_loading: Is told, in place of the log, how many documents a start has read, of how many.
-
+        alone: The member is the only voter: it elects itself in `open`, and durable entries are
+            committed. Otherwise the Raft driver advances the commit index.
+        background: Run checkpoints automatically. If off, only `checkpoint()` runs one.
+        segment_bytes: A log segment is rotated once it exceeds this size. Startup verifies the
+            whole last segment, even the part that is checkpointed.
+        oplog_bytes: Log retained for oplog readers. Checkpoints remove older segments.
+        oplog_retention_ms: Log younger than this is retained regardless of size.
+        checkpoint_log_bytes: Log growth that triggers a checkpoint.
+        checkpoint_seconds: Interval between checkpoints, if anything was written.
+        quiet_seconds: Idle time after which the durable index is recorded in the log.
+        pad_after_writes: Writes without an idle period after which the log is preallocated.
+        pad_bytes: Bytes preallocated at a time.
+        slice_documents: Documents that a long operation handles between yields to the event loop.
+        compact_garbage_bytes: Minimum garbage in a data file before it is compacted.
+        uncommitted_bytes: `Engine.room` blocks while more log than this is uncommitted.
+        recent_bytes: Size of the in-memory cache of the latest log lines.
+        block_bytes: Block size for reading files.
+        cache_bytes: Memory for checkpointed records. Records beyond it are evicted.
+        eager_documents: Collections with more documents are loaded lazily, after startup.
+        history_ms: How long superseded versions are retained for reads at a past time.
+        history_bytes: Superseded versions are discarded earlier once they exceed this size.
+        set_apart: Exempt the loaded objects from garbage collection. Affects the whole process.
+        on_loading: Called during startup with (documents loaded, total) instead of logging
+            progress.
     """
 
     alone: bool = True
@@ -67,5 +66,5 @@ class StoreOptions(Struct, frozen=True):
 
     @property
     def segment_limit_bytes(self) -> int:
-        """How large a segment grows: they go as a whole, so a small window takes small ones."""
+        """The effective segment size. It shrinks with the oplog, which is trimmed by segment."""
         return min(self.segment_bytes, max(self.oplog_bytes // 8, _SEGMENT_BYTES_MIN))

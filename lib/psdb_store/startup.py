@@ -1,4 +1,4 @@
-"""What a start does: load the data files, then apply the log behind them."""
+"""Startup recovery: load the last checkpoint, then replay the write-ahead log after it."""
 
 from __future__ import annotations
 
@@ -32,21 +32,18 @@ from psdb_world.ports import World
 
 @dataclass(slots=True)
 class Recovered:
-    """What a start has found in a dbpath.
+    """The result of recovering a data directory.
 
     Attributes:
-        member: Who this member is, and what it promised.
-        state: What the log has made.
-        journal: The log.
-        cold: Records that are not in memory.
-        saved: Log position of the data files.
-        saved_format: Format of the last entry that they hold.
+        member: The member's id, term and vote.
+        state: The state after replay.
+        cold: The record cache.
+        saved: Log position of the checkpoint.
+        saved_format: Format of the last checkpointed entry.
         next_file: Number of the next data file.
-        session_file: The sessions' data file.
-        log_bytes: Log behind the data files.
-        terms: Index and term before the log, and `(first index, term)` of each run of entries of
-            one term in it, oldest first.
-
+        log_bytes: Size of the log after the checkpoint.
+        terms: The (index, term) before the log, and the (first index, term) of each term in it,
+            oldest first.
     """
 
     member: HardState
@@ -64,7 +61,7 @@ class Recovered:
 async def recover(
     world: World, dbpath: str, clock: HybridClock, options: StoreOptions
 ) -> Recovered:
-    """Read a dbpath, which is locked; damage in what was durable is refused."""
+    """Recover a locked data directory. Raises StorageDamagedError if durable data is corrupt."""
     member = await HardState.open(world, dbpath)
     started = world.clock.monotonic()
     manifest = read_manifest(world.disk, dbpath)
@@ -100,7 +97,7 @@ async def _load(
     state: StateMachine,
     options: StoreOptions,
 ) -> SessionFile:
-    """Make the collections and sessions that the manifest names, and read their files."""
+    """Load the collections and sessions listed in the manifest."""
     await load_collections(
         world, cold, state.catalog, manifest["collections"], options, state.last_at
     )
@@ -108,7 +105,7 @@ async def _load(
     for row in manifest["sessions"]:
         if "path" in row:
             session_file = await load_sessions(world.disk, cold, row, options, state.sessions)
-        else:  # format 1
+        else:  # manifest format 1 stored sessions inline
             state.sessions.put(SessionId.from_json(row["lsid"]), session_record(row))
     membership = membership_of(manifest)
     if membership is not None:
@@ -119,11 +116,12 @@ async def _load(
 async def _replay(
     opened: Opened, state: StateMachine, member: HardState, options: StoreOptions
 ) -> None:
-    """Apply the log after the manifest, as a member does that receives it from another."""
+    """Replay the log after the checkpoint, using the same code as a follower."""
     for line in opened.lines:
         state.take_in(line)
     if options.alone and state.memberships:
-        # Before anything is applied or written: the set may never commit what is not committed.
+        # Check before applying or writing anything: a standalone member would commit entries that
+        # the replica set may never commit.
         raise MongoError(
             Code.INVALID_REPLICA_SET_CONFIG,
             "this dbpath belongs to the replica set "

@@ -1,7 +1,7 @@
-"""The state that the log makes: entries are applied, and then committed or undone.
+"""The replicated state machine: log entries are applied, then either committed or undone.
 
-What must stay true: `versions.commit_index` <= `applier.applied` <= the log's end. What is applied
-and not committed can be undone; what is committed cannot, and whoever waited for it was told.
+Invariant: `versions.commit_index` <= `applier.applied` <= the end of the log. Applied entries can
+be undone until they are committed. Committed entries cannot, and their waiters have been woken.
 """
 
 from __future__ import annotations
@@ -24,28 +24,27 @@ from psdb_world.hybrid_clock import HybridClock, number_of, time_of
 
 
 class StateMachine:
-    """Records, catalog and sessions as the log has made them, and how far.
+    """The records, catalog and sessions built from the log.
 
     Attributes:
         sessions: Retryable-write records by session id.
         catalog: All collections.
-        versions: Undo and views; knows the commit index.
-        prepared: Transactions that wait for a decision.
-        applier: Applies entries that were made elsewhere or before a start, and keeps the rest.
-        waiters: Who waits for a commit.
-        memberships: Log index and document of the replica set's configurations in the log, oldest
-            first; the first is the one in effect at the commit index.
-        catalog_index: Index of the last catalog entry that is applied.
-        last_at: Cluster time of the last entry applied, as a number.
+        versions: The MVCC store, which also holds the commit index.
+        prepared: The prepared transactions that await a decision.
+        applier: Queues and applies entries from another member or from before a restart.
+        waiters: The tasks waiting for a commit.
+        memberships: The (log index, document) of each replica set configuration in the log, oldest
+            first. The first is the one in effect at the commit index.
+        catalog_index: Index of the last applied catalog entry.
+        last_at: Cluster time of the last applied entry, as an integer.
         last_wall: Its wall time in milliseconds.
-        undone: How many entries were undone since the start.
-
+        undone: Number of entries undone since startup.
     """
 
     def __init__(
         self, clock: HybridClock, options: StoreOptions, position: Position, time: Timestamp
     ) -> None:
-        """Begin with what the data files hold: the log up to a position, whose time is given."""
+        """Initialize at a checkpoint's log position and cluster time."""
         self._clock = clock
         self.sessions = SessionTable()
         self.catalog = Catalog(self.sessions)
@@ -67,13 +66,13 @@ class StateMachine:
         return time_of(self.last_at)
 
     def take_in(self, line: bytes) -> None:
-        """Keep an entry of the journal that is not applied yet."""
+        """Queue a log entry to be applied later."""
         self.applier.add(line)
         if is_membership(line):
             self.memberships.append(membership_in(line))
 
     def apply_to(self, index: int) -> None:
-        """Apply the entries up to `index` that were taken in."""
+        """Apply the queued entries up to `index`."""
         if not self.applier:
             return
         for entry in self.applier.apply_to(index, self.commit_to):
@@ -81,7 +80,7 @@ class StateMachine:
         self._note_time(self.applier.last_time)
 
     async def replay(self, index: int, slice_documents: int) -> None:
-        """Apply and commit the entries up to `index` at a start, in slices."""
+        """Apply and commit the entries up to `index` at startup, yielding between batches."""
         countdown = slice_documents
         for entry in self.applier.apply_to(index, self.commit_to):
             self._applied(entry)
@@ -93,7 +92,7 @@ class StateMachine:
         self._note_time(self.applier.last_time)
 
     def _applied(self, entry: TailEntry) -> None:
-        """Keep what undoes an entry until it is committed."""
+        """Keep an entry's undo information until it is committed."""
         self.versions.push(entry)
         if entry.changes_catalog:
             self.catalog_index = entry.index
@@ -105,7 +104,7 @@ class StateMachine:
             self._clock.restore(time)
 
     def commit_to(self, index: int) -> None:
-        """Commit the applied entries up to `index`: changes take effect, waiters go on."""
+        """Commit the applied entries up to `index` and wake their waiters."""
         if index <= self.versions.commit_index:
             return
         self.versions.committed(index)
@@ -114,20 +113,20 @@ class StateMachine:
         self.waiters.committed(index)
 
     def undo_to(self, index: int) -> None:
-        """Undo in memory what is applied above `index`; the entries wait to be applied again."""
+        """Undo the applied entries after `index` in memory and queue them again."""
         undone = self.versions.undo_to(index)
         self.applier.rollback(undone)
         self.undone += len(undone)
         self.catalog_index = min(self.catalog_index, index)
 
     def drop_above(self, index: int) -> Position:
-        """Undo and forget what is above `index`; return the position that is left."""
+        """Undo and discard the entries after `index`; return the new end position."""
         self.undo_to(index)
         while self.memberships and self.memberships[-1][0] > index:
             self.memberships.pop()
         return self.applier.drop_above(index)
 
     def membership_at(self, index: int) -> tuple[int, Document] | None:
-        """Return the configuration in effect at a position not before the committed one."""
+        """Return the configuration in effect at `index`, which is at least the commit index."""
         known = [membership for membership in self.memberships if membership[0] <= index]
         return known[-1] if known else None

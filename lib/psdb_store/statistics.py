@@ -1,4 +1,4 @@
-"""Figures of a store, as `serverStatus` shows them; sizes in bytes."""
+"""Storage metrics for `serverStatus`. Sizes are in bytes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from psdb_store.engine import Engine
 
 RECORD_OVERHEAD_BYTES: Final = 250
-"""What CPython takes for each record beside its bytes and its `_id` entry, measured."""
+"""Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
 
 
 def sizes(catalog: Catalog, cold: RecordCache) -> Document:
-    """Say how much there is, on disk and in memory."""
+    """Return the data, index and cache sizes."""
     collections = catalog.all()
     documents = sum(c.count for c in collections)
     data_bytes = sum(c.data_size_bytes for c in collections)
@@ -47,7 +47,7 @@ def sizes(catalog: Catalog, cold: RecordCache) -> Document:
 
 
 def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> Document:
-    """Say how far the log is."""
+    """Return the log's positions and size."""
     return {
         "first": Int64(journal.first_index),
         "end": Int64(journal.end.index),
@@ -60,7 +60,7 @@ def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> 
 
 
 def of_engine(engine: Engine) -> Document:
-    """Return all figures of a store."""
+    """Return all metrics of an engine."""
     return {
         **sizes(engine.catalog, engine.cold),
         "log": log(engine.journal, engine.versions, engine.commit_index, engine.writer.term),

@@ -1,7 +1,8 @@
-"""A write unit: effects applied to memory at once, logged as one entry, or undone.
+"""Write units: atomic groups of writes that are logged as one entry or undone together.
 
-A unit lives within one turn of the loop: no `await` may come between `Engine.unit()` and
-`commit` or `abort`. That is what makes a check and the effect that relies on it one step.
+Writes are applied to memory immediately. A unit lives within one event loop iteration: there must
+be no `await` between `Engine.unit()` and `commit` or `abort`. That makes a check and the write that
+depends on it atomic.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ EXACT_PREFIX: Final = b'{"$psdbExact"'
 
 
 class WriteUnit:
-    """Effects on their way into one log entry; see `Engine.unit`. Usable as a context manager."""
+    """The writes of one log entry; see `Engine.unit`. As a context manager it aborts on exit."""
 
     __slots__ = ("_applied", "_at", "_by", "_effects", "_keyed", "_open", "_statements", "_writer")
 
@@ -63,18 +64,18 @@ class WriteUnit:
         upsert: bool = False,
         line: bytes | None = None,
     ) -> Record:
-        """Insert a document, which has an `_id`.
+        """Insert a document, which must have an `_id`.
 
         Args:
             c: A collection that is not busy.
-            raw: Its BSON.
-            doc: What `raw` decodes to, when the caller has it.
-            upsert: It is what an update makes that has found nothing.
-            line: Its JSON, when the caller has it.
+            raw: The document's BSON.
+            doc: The decoded document, if the caller has it.
+            upsert: Whether an upsert caused the insert.
+            line: The document's JSON, if the caller has it.
 
         Raises:
-            MongoError: 11000 with keyPattern and keyValue, 171, 16766: the unit stays as it was.
-
+            MongoError: DuplicateKey (11000), CannotIndexParallelArrays (171) or another key
+                generation error. The unit is then unchanged.
         """
         self._check(c)
         if doc is None:
@@ -111,7 +112,10 @@ class WriteUnit:
     def insert_all(
         self, c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes]
     ) -> bool:
-        """Insert plain documents, given with their JSON: all, or none when `insert` refuses one."""
+        """Insert plain documents, given with their JSON. Return False if any is rejected.
+
+        In that case none is inserted.
+        """
         self._check(c)
         if not takes_batch(c):
             mark = self.savepoint()
@@ -143,20 +147,16 @@ class WriteUnit:
         kind: str = "replacement",
         along: Along | None = None,
     ) -> Record:
-        """Replace a record's document by another one with the same `_id`.
+        """Replace a record's document with one that has the same `_id`. Raises like `insert`.
 
         Args:
             c: A collection that is not busy.
             record: The latest version.
             raw: BSON of the new document.
-            doc: What `raw` decodes to, when the caller has it.
-            old_doc: What `record` decodes to, when the caller has it.
-            kind: By what it is changed, for the log: `operators`, `pipeline` or `replacement`.
-            along: Tells where operators have written, for the log too.
-
-        Raises:
-            MongoError: as `insert`.
-
+            doc: The decoded new document, if the caller has it.
+            old_doc: The decoded old document, if the caller has it.
+            kind: The update type for the log: `operators`, `pipeline` or `replacement`.
+            along: The paths that the update operators wrote, for the logged diff.
         """
         self._check(c)
         rid = record.rid
@@ -179,7 +179,7 @@ class WriteUnit:
             line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
             if c.options and c.keeps_images:
                 effect = effects.with_image(effect, record.raw, old_doc)
-        # What plain changes make of a plain document is plain.
+        # A plain diff applied to a plain document gives a plain document.
         plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
         new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
         c.replace(new, record)
@@ -193,7 +193,7 @@ class WriteUnit:
         return new
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
-        """Delete a record, given as its latest version; `by` when it is not the unit's doing."""
+        """Delete a record, given its latest version. `by` overrides the unit's origin."""
         self._check(c)
         rid = record.rid
         assert c.records.get(rid) is record, "a deletion of a version that is not the latest"
@@ -214,7 +214,7 @@ class WriteUnit:
             self._effects.append(effect)
 
     def put(self, c: Collection, doc: Document) -> None:
-        """Insert a document, or make it the one with its `_id`; no effect if it is there so."""
+        """Insert or replace a document by `_id`. Does nothing if it is already stored as is."""
         raw = encode(doc)
         record = c.by_id(order.key(doc["_id"], c.collation))
         if record is None:
@@ -229,7 +229,7 @@ class WriteUnit:
             self.delete(c, record)
 
     def _evict(self, c: Collection, newest: int) -> None:
-        """Delete the oldest documents of a capped collection that has grown too large."""
+        """Delete the oldest documents of a capped collection that exceeds its limits."""
         size_max = int(c.options.get("size", 0) or 0)
         count_max = int(c.options.get("max", 0) or 0)
         while (size_max and c.data_size_bytes > size_max) or (count_max and c.count > count_max):
@@ -239,40 +239,40 @@ class WriteUnit:
             self.delete(c, oldest, by="capped")
 
     def _shard_key(self, c: Collection) -> KeyPattern | None:
-        """Return a collection's shard key, looked up once for as long as it is the same one."""
+        """Return a collection's shard key, cached for consecutive writes to that collection."""
         keyed = self._keyed
         if keyed[0] is not c:
             keyed = self._keyed = c, self._writer.shard_key(c)
         return keyed[1]
 
     def statement(self, stmt_id: int, result: Document) -> None:
-        """Note the result of one statement of a retryable write."""
+        """Record the result of one statement of a retryable write."""
         self._statements[stmt_id] = result
 
     def statements(self, stmt_ids: Iterable[int], result: Document) -> None:
-        """Note the same result of several statements."""
+        """Record the same result for several statements."""
         self._statements.update(dict.fromkeys(stmt_ids, result))
 
     @property
     def effects(self) -> list[bytes]:
-        """What it has done so far, as the log says it."""
+        """The encoded log effects of the writes so far."""
         return self._effects
 
-    # -- undoing and ending ----------------------------------------------------------------------
+    # -- rollback and commit ---------------------------------------------------------------------
 
     def savepoint(self) -> tuple[int, dict[int, Document]]:
-        """Return a mark for `rollback_to`."""
+        """Return a savepoint for `rollback_to`."""
         return len(self._applied), dict(self._statements)
 
     def rollback_to(self, mark: tuple[int, dict[int, Document]]) -> None:
-        """Undo what was done since the mark."""
+        """Undo the writes made since a savepoint."""
         count, statements = mark
         undo_effects(self._applied[count:])
         del self._applied[count:], self._effects[count:]
         self._statements = dict(statements)
 
     def abort(self) -> None:
-        """Undo everything; nothing is logged."""
+        """Undo all writes and log nothing. Does nothing after `commit`."""
         if self._open:
             undo_effects(self._applied)
             self._close()
@@ -283,16 +283,14 @@ class WriteUnit:
         txn_number: int | None = None,
         wall_ms: int | None = None,
     ) -> int:
-        """Append one entry with all effects and return its index.
+        """Append one log entry with all effects and return its index.
 
-        Nothing is appended when there is neither an effect nor a statement; the log's end is
-        returned then, which a reply has to wait for all the same.
+        If there are no effects and no statement results, nothing is appended and the current end of
+        the log is returned. The reply must still wait for that index to be committed.
 
         Args:
-            lsid: Session id of a retryable write.
-            txn_number: Its number.
-            wall_ms: Wall time of the entry; None takes the clock's.
-
+            lsid, txn_number: The session id and transaction number of a retryable write.
+            wall_ms: The entry's wall time; None uses the clock.
         """
         assert self._open, "a unit is committed once"
         retryable = lsid is not None and txn_number is not None
@@ -315,7 +313,7 @@ class WriteUnit:
     def commit_statement(
         self, session: SessionPart | None, wall_ms: int, acknowledge: Acknowledge
     ) -> None:
-        """Commit the only effect of a command's only statement."""
+        """Commit a unit that holds the single effect of a single-statement command."""
         (effect,) = self._effects
         self._writer.append_statement(
             self._at, wall_ms, effect, self._applied, session, self._by, acknowledge
@@ -352,10 +350,10 @@ def insert_alone(
     session: SessionPart | None,
     acknowledge: Acknowledge,
 ) -> bool:
-    """Do what a unit of one `insert` of a plain document does to an unsharded collection.
+    """Insert one plain document into an unsharded collection, bypassing `WriteUnit`.
 
-    Where only the `_id` could refuse it nothing has to be kept for an abort. False, with nothing
-    done, for all else.
+    This applies only if a duplicate `_id` is the only possible failure, so that no undo information
+    is needed. Otherwise it returns False and changes nothing.
     """
     if (
         c.secondary

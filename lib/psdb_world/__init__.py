@@ -1,1 +1,5 @@
-"""Floor 2: the world a server lives in, behind ports: clock, disk, network, log, processes."""
+"""The operating system abstraction: clock, randomness, disk, network, logging and subprocesses.
+
+Servers reach these only through the interfaces in `ports`, so that a deterministic simulator can
+replace the implementations in `real`.
+"""

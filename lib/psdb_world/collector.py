@@ -1,13 +1,12 @@
-"""Python's garbage collector beside millions of records.
+"""Tuning of Python's cyclic garbage collector for processes that hold millions of records.
 
-A full collection looks at every container in memory; with a million records that takes a third of
-a second. Records and index entries form no cycles, so they are set apart (`gc.freeze`), and the
-collector looks at them no more. Only what a collection has just left is set apart: what was
-garbage then would stay for ever. Both happen before much has come together, so that no collection
-takes long. What is in use then and becomes garbage later goes by its reference counts alone, so
-cycles are to be broken where they arise (`psdb_base.errors.without_frames`).
+A full collection visits every container, which takes a third of a second with a million records.
+Records and index entries form no cycles, so they are frozen (`gc.freeze`) and never visited again.
+Objects are frozen only right after a collection, because frozen cyclic garbage is never freed. Both
+steps run before many objects accumulate, so that no pause is long.
 
-All of this is about the whole process.
+A frozen object can be freed only by reference counting, so code must break the cycles it creates
+(see `psdb_base.errors.without_frames`). All settings here affect the whole process.
 """
 
 from __future__ import annotations
@@ -18,24 +17,24 @@ from contextlib import contextmanager
 from typing import Final
 
 _THRESHOLDS: Final = (700, 10, 5)
-"""A full collection comes after some 46,000 new containers at the earliest."""
+"""These allow at most one full collection per 46,000 or so new containers."""
 _LEFT_MAX: Final = 20_000
-"""What a full collection leaves is looked at again by the next, unless it is more than this."""
+"""The survivors of a full collection are frozen if there are more than this many."""
 
 
 def set_apart() -> None:
-    """Collect, and have what is left looked at no more."""
+    """Run a full collection and freeze the survivors."""
     gc.collect()
     gc.freeze()
 
 
 def collect() -> None:
-    """Collect what was not set apart."""
+    """Run a full collection of the objects that are not frozen."""
     gc.collect()
 
 
 def keep_short() -> None:
-    """Set apart what full collections leave, from now on and until the process ends."""
+    """Keep pauses short for the rest of the process by freezing full collections' survivors."""
     set_apart()
     gc.set_threshold(*_THRESHOLDS)
     gc.callbacks.append(_collected)
@@ -49,7 +48,7 @@ def _collected(phase: str, info: dict[str, int]) -> None:
 
 @contextmanager
 def building() -> Iterator[None]:
-    """Set apart what is built within, without a look at it: it has no cycles."""
+    """Freeze the objects created in the block without visiting them. They must have no cycles."""
     set_apart()
     with paused():
         yield
@@ -58,7 +57,7 @@ def building() -> Iterator[None]:
 
 @contextmanager
 def paused() -> Iterator[None]:
-    """Let no collection begin by itself, while much is built that is no garbage."""
+    """Disable automatic collections while many long-lived objects are created."""
     collecting = gc.isenabled()
     gc.disable()
     try:

@@ -1,13 +1,13 @@
-"""Descriptors: as many as the system grants, and some held back for files.
+"""File descriptor management: raising the limit, and reserving descriptors for files.
 
-Clients decide how many sockets a server has, but its files must open all the same: a journal that
-cannot begin its next segment looks like a broken disk. So
+Clients determine how many sockets a server has, but opening a file must still succeed: a log that
+cannot start its next segment is treated as a disk failure. Therefore:
 
-- the soft limit is raised to the hard one at the start;
-- clients get 80 % of it, as mongod has it (`client_limit`);
-- a few descriptors are held open for nothing. Where none is left for a file, one of them is given
-  up for it, and taken again when a file is closed. With all of them gone the disk's threads wait;
-  the event loop never does, since it is what closes sockets.
+- The soft limit is raised to the hard limit at startup.
+- Clients may use 80% of it, as with mongod (`client_limit`).
+- A few spare descriptors are kept open. If none is available for a file, a spare is closed, and it
+  is reopened when a file is closed. With no spares left, the disk threads wait. The event loop
+  never waits, because it is the thread that closes sockets.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from psdb_base.limits import CONNECTIONS_MAX
 HELD_BACK: Final = 32
 CLIENTS_SHARE: Final = 0.8
 _FILES: Final = 64
-"""What files, logs and listening take."""
+"""Descriptors budgeted for data files, logs and listening sockets."""
 _SERVER_CONNECTIONS_MIN: Final = 16
 _WAIT_SECONDS_MAX: Final = 60.0
 _PAUSE_SECONDS: Final = 0.05
 _TRIED: Final = (1_048_576, 65_536, 24_576, 10_240)
-"""Where the hard limit is no number the kernel has one of its own: macOS refuses more than that."""
+"""Limits to try if the hard limit is infinite. macOS then rejects values above a kernel limit."""
 
 
 def raise_limit() -> int:
-    """Raise the process's limit of open files as far as it goes; return it."""
+    """Raise the process's open file limit as far as possible, and return it."""
     import resource
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -48,18 +48,18 @@ def raise_limit() -> int:
 
 
 def client_limit(limit: int, wanted: int = CONNECTIONS_MAX) -> int:
-    """Return how many clients may be connected at once under a limit of open files."""
+    """Return the maximum number of client connections under an open file limit."""
     return min(wanted, CONNECTIONS_MAX, int(limit * CLIENTS_SHARE))
 
 
 def server_limit(limit: int) -> int:
-    """Return how many connections to one other server there may be: of what clients leave over."""
+    """Return the connection limit per remote server, from the descriptors that clients leave."""
     left = limit - client_limit(limit) - HELD_BACK - _FILES
     return max(_SERVER_CONNECTIONS_MIN, min(left, CONNECTIONS_MAX))
 
 
 class Reserve:
-    """The descriptors that are held back; any thread may use them."""
+    """The spare file descriptors. Usable from any thread."""
 
     def __init__(self, size: int = HELD_BACK) -> None:
         self._size = size
@@ -67,11 +67,11 @@ class Reserve:
 
     @property
     def is_whole(self) -> bool:
-        """Whether none had to be given up."""
+        """Whether all spares are available."""
         return len(self._held) >= self._size
 
     def fill(self) -> None:
-        """Hold as many as there should be, or as many as there are."""
+        """Reopen as many of the missing spares as possible."""
         while not self.is_whole:
             try:
                 self._held.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
@@ -79,7 +79,7 @@ class Reserve:
                 return
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
-        """Open a file as `os.open` does, with a descriptor that was held back if need be."""
+        """Open a file like `os.open`, releasing a spare descriptor if necessary."""
         end = time.monotonic() + _WAIT_SECONDS_MAX
         while True:
             try:
@@ -95,7 +95,7 @@ class Reserve:
                     time.sleep(_PAUSE_SECONDS)
 
     def close(self, descriptor: int) -> None:
-        """Close a file; hold its descriptor back if one is missing."""
+        """Close a file and refill the reserve."""
         os.close(descriptor)
         if not self.is_whole:
             self.fill()

@@ -1,7 +1,7 @@
-"""A world with faults that a test orders: packets lost or late, a disk that is full or slow.
+"""Fault injection for tests: network partitions and delays, and a full or slow disk.
 
-They are made where bytes leave this process, so they need no rights and no proxy. A connection that
-another server has opened is that server's to cut: a network is parted by telling both sides.
+Faults are injected where data leaves this process, so they need no privileges and no proxy. They
+affect only outgoing connections, so a partition must be configured on both sides.
 """
 
 from __future__ import annotations
@@ -25,15 +25,14 @@ Address: TypeAlias = tuple[str, int]
 
 @dataclass(slots=True)
 class Faults:
-    """What is wrong with the world now.
+    """The faults that are currently active.
 
     Attributes:
-        cut_off: The servers that nothing goes to and nothing comes from.
-        delay_seconds: How long everything takes to and from other servers, each way.
-        disk_full: Whether writes to files fail.
-        sync_seconds: How much longer a sync takes.
-        listeners: Called after a change.
-
+        cut_off: The addresses to and from which all traffic is blocked.
+        delay_seconds: The one-way delay to and from other servers.
+        disk_full: Whether file writes fail.
+        sync_seconds: The extra duration of each sync.
+        listeners: Called after each change.
     """
 
     cut_off: frozenset[Address] = frozenset()
@@ -43,7 +42,7 @@ class Faults:
     listeners: dict[object, Callable[[], None]] = field(default_factory=dict)
 
     def change(self, **changes: Any) -> None:
-        """Set attributes, and let what was held up go on."""
+        """Set attributes and notify the listeners, which release traffic no longer blocked."""
         for name, value in changes.items():
             setattr(self, name, value)
         for listener in list(self.listeners.values()):
@@ -51,7 +50,7 @@ class Faults:
 
 
 def with_faults(world: World) -> World:
-    """Return a real world in which faults can be ordered; `World.faults` takes the orders."""
+    """Wrap a real world so that faults can be injected through `World.faults`."""
     faults = Faults()
     liveness = world.liveness
     return replace(
@@ -67,7 +66,7 @@ def with_faults(world: World) -> World:
 
 
 class _Way:
-    """One direction of a connection: passes things on in their order, at once, late, or not yet."""
+    """One direction of a connection: delivers events in order, delayed or blocked as needed."""
 
     def __init__(self, faults: Faults, address: Address) -> None:
         self._faults = faults
@@ -76,7 +75,7 @@ class _Way:
         self._timer: asyncio.TimerHandle | None = None
 
     def carry(self, deliver: Callable[[Any], object], what: Any) -> None:
-        """Have `deliver(what)` called when it arrives."""
+        """Call `deliver(what)` once the faults allow it."""
         faults = self._faults
         if not self._held and not faults.delay_seconds and self._address not in faults.cut_off:
             deliver(what)
@@ -86,7 +85,7 @@ class _Way:
         self.go_on()
 
     def go_on(self) -> None:
-        """Deliver what is due, and come back for the rest."""
+        """Deliver the events that are due, and schedule the rest."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -100,18 +99,18 @@ class _Way:
             deliver(what)
 
     def silent_since(self) -> float | None:
-        """Return when the oldest thing that is held was due."""
+        """Return the due time of the oldest undelivered event, if any."""
         return self._held[0][0] if self._held else None
 
     def close(self) -> None:
-        """Lose what is held."""
+        """Discard the undelivered events."""
         self._held.clear()
         if self._timer is not None:
             self._timer.cancel()
 
 
 class _Line(asyncio.Protocol):
-    """Stands between a connection's transport and its protocol, and is the transport to it."""
+    """A proxy between a transport and its protocol. To the protocol it acts as the transport."""
 
     def __init__(
         self, protocol: asyncio.Protocol, faults: Faults, address: Address, silent_seconds: float
@@ -125,7 +124,7 @@ class _Line(asyncio.Protocol):
         self._silence: asyncio.TimerHandle | None = None
         self._ended = False
 
-    # What the transport calls.
+    # Called by the real transport.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -139,16 +138,16 @@ class _Line(asyncio.Protocol):
         self._in.carry(lambda _: self._protocol.eof_received(), None)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell it as late as all else, unless this side has ended the connection."""
+        """Report the loss with the usual delay, unless this side closed the connection."""
         if self._ended:
             self._lost(exc)
         else:
             self._in.carry(self._lost, exc)
 
-    # What the protocol calls.
+    # Called by the wrapped protocol.
 
     def write(self, data: bytes) -> None:
-        """Send bytes; without an acknowledgement the connection ends, as TCP's would."""
+        """Send data. As with TCP, the connection fails if it stays unacknowledged too long."""
         self._out.carry(self._transport.write, data)
         if self._silence is None and self._out.silent_since() is not None:
             loop = asyncio.get_running_loop()
@@ -166,7 +165,7 @@ class _Line(asyncio.Protocol):
 
     close = abort
 
-    # The faults.
+    # Fault handling.
 
     def _changed(self) -> None:
         self._out.go_on()
@@ -191,12 +190,12 @@ class _Line(asyncio.Protocol):
         self._in.close()
         if self._silence is not None:
             self._silence.cancel()
-        protocol, self._protocol = self._protocol, asyncio.Protocol()  # they refer to each other
+        protocol, self._protocol = self._protocol, asyncio.Protocol()  # break the reference cycle
         protocol.connection_lost(exc)
 
 
 class FaultyNetwork:
-    """A network that loses or delays what goes between this server and others."""
+    """A network that blocks or delays this server's outgoing connections."""
 
     def __init__(self, network: Network, faults: Faults) -> None:
         self._network = network
@@ -205,7 +204,7 @@ class FaultyNetwork:
     async def listen(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
-        """Accept connections: whoever opens them has the faults."""
+        """Accept connections unchanged. The connecting side injects the faults."""
         return await self._network.listen(host, port, factory, shared=shared)
 
     async def connect(
@@ -216,7 +215,7 @@ class FaultyNetwork:
         *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
-        """Open a connection; while the other side is cut off, wait for as long as that takes."""
+        """Open a connection, waiting for as long as the address is blocked."""
         address = host, port
         await self._until_reachable(address)
         await asyncio.sleep(2 * self._faults.delay_seconds)
@@ -240,7 +239,7 @@ class FaultyNetwork:
 
 
 class _FaultyLiveness:
-    """Signs of life that the faults of the network concern as well."""
+    """A liveness sender that respects network partitions."""
 
     def __init__(self, liveness: Liveness, faults: Faults) -> None:
         self._liveness = liveness
@@ -256,7 +255,7 @@ class _FaultyLiveness:
         messages: dict[Address, bytes],
         greeting: Callable[[], Generator[bytes, bytes, object]],
     ) -> None:
-        """Take what is to be sent from now on, to those who can be reached."""
+        """Set the messages to send, skipping the blocked addresses."""
         self._messages, self._greeting = messages, greeting
         self._forward()
 
@@ -276,7 +275,7 @@ _FULL: Final = errno.ENOSPC, "No space left on device"
 
 
 class _FaultyFile:
-    """A file that takes nothing while the disk is full, and is late while it is slow."""
+    """A file whose writes fail while the disk is full and whose syncs can be delayed."""
 
     def __init__(self, file: DiskFile, faults: Faults, path: str) -> None:
         self._append = file.write
@@ -290,34 +289,29 @@ class _FaultyFile:
         self.close = file.close
 
     def write(self, data: bytes) -> None:
-        """Append all of `data`."""
         if self._faults.disk_full:
             raise OSError(*_FULL, self._path)
         self._append(data)
 
     def fdatasync(self) -> None:
-        """Make what was written durable."""
         if self._faults.sync_seconds:
             time.sleep(self._faults.sync_seconds)
         self._sync()
 
 
 class FaultyDisk(RealDisk):
-    """The file system, which may be full or slow."""
+    """A real file system that can be made to appear full or slow."""
 
     def __init__(self, faults: Faults, *, durable: bool) -> None:
         super().__init__(durable=durable)
         self._faults = faults
 
     def open(self, path: str) -> DiskFile:
-        """Open for reading and appending."""
         return _FaultyFile(super().open(path), self._faults, path)
 
     def open_nameless(self) -> DiskFile:
-        """Open a temporary file without a name."""
         return _FaultyFile(super().open_nameless(), self._faults, "a temporary file")
 
     def space(self, path: str) -> tuple[int, int]:
-        """Bytes used and bytes in all."""
         used, total = super().space(path)
         return (total if self._faults.disk_full else used), total

@@ -1,8 +1,8 @@
-"""Giving memory back to the system that glibc keeps for the process.
+"""Returning freed heap memory from glibc to the operating system.
 
-What is freed in the midst of a heap stays with the process until `malloc_trim` is called. Large
-blocks are kept out of the heaps: the system gets them back when they are freed. Other systems'
-libraries do all of this by themselves, or cannot be told to.
+Memory freed in the middle of a glibc heap stays resident until `malloc_trim` is called. Large
+blocks are allocated with `mmap` instead, so they are returned as soon as they are freed. The
+allocators of other platforms either do this themselves or offer no such control.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ import os
 from typing import Any, Final
 
 MUCH_BYTES: Final = 32 * 2**20
-"""Trimming keeps other threads from the heap meanwhile: some ten milliseconds for so much."""
+"""Trim only when this much is free. That blocks allocation in other threads for about 10 ms."""
 LARGE_BYTES: Final = 2**20
-"""Blocks from here on have memory of their own. By itself glibc raises this to what was freed."""
+"""Blocks of at least this size use `mmap`. By default glibc raises this threshold over time."""
 _MMAP_THRESHOLD: Final = -3
 _TRIM_THRESHOLD: Final = -1
 """`M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` of `mallopt`."""
@@ -33,7 +33,7 @@ class _Mallinfo2(ctypes.Structure):
 
 
 class Glibc:
-    """The heaps of this process."""
+    """The glibc allocator of this process."""
 
     def __init__(self) -> None:
         library: Any = ctypes.CDLL(None)
@@ -41,16 +41,16 @@ class Glibc:
         library.mallopt(_TRIM_THRESHOLD, 16 * LARGE_BYTES)
         self._trim = library.malloc_trim
         self._trim.argtypes = [ctypes.c_size_t]
-        self._mallinfo2 = getattr(library, "mallinfo2", None)  # glibc 2.33
+        self._mallinfo2 = getattr(library, "mallinfo2", None)  # since glibc 2.33
         if self._mallinfo2 is not None:
             self._mallinfo2.restype = _Mallinfo2
         self._beside: int | None = None
 
     def give_back(self) -> int:
-        """Give back what is free if that is much; return by how much the process shrank.
+        """Trim the heaps if enough memory is free; return the decrease in resident size.
 
-        Free memory that was given back still counts as free, so that it does not tell. What the
-        process had beside its heaps' used parts after the last time does.
+        glibc still counts trimmed memory as free, so its free count is no guide. Instead, this
+        tracks how much the resident size minus the allocated bytes has grown since the last trim.
         """
         before = resident_bytes()
         beside = before - self._used()
@@ -71,6 +71,6 @@ class Glibc:
 
 
 def resident_bytes() -> int:
-    """Return how much of the process is in memory."""
+    """Return the resident set size of this process."""
     with open(_STATM, encoding="ascii") as file:  # noqa: PTH123 -- a port of the world
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

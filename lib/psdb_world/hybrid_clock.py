@@ -1,7 +1,7 @@
 """The hybrid logical clock behind `$clusterTime` and `operationTime`.
 
-Its times are BSON timestamps: seconds of the wall clock, or of the latest time heard of where that
-is ahead, and an increment that orders what happens within one second.
+Its times are BSON timestamps. The seconds come from the wall clock, or from the latest observed
+time if that is ahead, and the increment orders the events within one second.
 """
 
 from __future__ import annotations
@@ -14,57 +14,57 @@ from psdb_base.errors import Code, MongoError
 from psdb_world.ports import Clock
 
 AHEAD_SECONDS_MAX: Final = 365 * 24 * 60 * 60
-"""A time that is further ahead of the wall clock than this (`maxAcceptableLogicalClockDriftSecs`)
-is refused: one wrong clock must not wear out the times of the whole cluster."""
+"""MongoDB's `maxAcceptableLogicalClockDriftSecs`: times further ahead than this are rejected.
+
+Otherwise a single wrong clock could exhaust the timestamp range of the whole cluster.
+"""
 _INCREMENT_MAX: Final = (1 << 31) - 1
 _SECONDS_MAX: Final = (1 << 31) - 1
 _INCREMENT_MASK: Final = (1 << 32) - 1
 
 
 def number_of(time: Timestamp) -> int:
-    """Return a time as one number, which orders as the times do."""
+    """Encode a timestamp as an integer with the same sort order."""
     return int(time.time << 32 | time.inc)
 
 
 def time_of(number: int) -> Timestamp:
-    """Return the time that a number stands for."""
+    """The inverse of `number_of`."""
     return Timestamp(number >> 32, number & _INCREMENT_MASK)
 
 
 class HybridClock:
-    """A clock whose times strictly increase and never fall behind a time it has seen.
+    """A strictly increasing clock that never falls behind a time it has observed.
 
     Args:
-        clock: Tells the wall time.
-
+        clock: The source of wall time.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self.number = 0  # seconds and increment as one number: they compare, and cost little
+        self.number = 0  # the current time as an integer, which is cheap to compare
         self._now: Timestamp | None = Timestamp(0, 0)
 
     @property
     def now(self) -> Timestamp:
-        """The latest time given out or observed; `Timestamp(0, 0)` before the first."""
+        """The latest time issued or observed; initially `Timestamp(0, 0)`."""
         if self._now is None:
             self._now = time_of(self.number)
         return self._now
 
     def tick(self) -> Timestamp:
-        """Advance and return a time greater than all that were given out or observed."""
+        """Issue a time greater than all times issued or observed so far."""
         self.advance(self.next())
         return self.now
 
     def next(self, wall_ms: int = 0) -> int:
-        """Return, as a number, the time that a tick would give; nothing changes.
+        """Return the time that `tick` would issue, as an integer, without advancing the clock.
 
         Args:
-            wall_ms: The wall time, where the caller has read it.
+            wall_ms: The wall time, if the caller has already read it.
 
         Raises:
-            MongoError: ClusterTimeFailsRateLimiter (205) when the last representable time is used.
-
+            MongoError: ClusterTimeFailsRateLimiter (205) if the timestamp range is exhausted.
         """
         number, second = self.number, (wall_ms or self._clock.now_ms()) // 1000 << 32
         if second > number:
@@ -79,22 +79,21 @@ class HybridClock:
         )
 
     def advance(self, number: int) -> None:
-        """Give out the time that `next` told; later ones may have been given out since."""
+        """Issue a time returned by `next`. Does nothing if the clock is already past it."""
         if number > self.number:
             self.number, self._now = number, None
 
     def observe(self, remote: Timestamp) -> None:
-        """Take note of another node's time, so that the next tick is greater.
+        """Advance to another node's time, so that the next tick is greater.
 
         Raises:
-            MongoError: ClusterTimeFailsRateLimiter (205) when `remote` is more than
-                `AHEAD_SECONDS_MAX` ahead of the wall clock; nothing changes then.
-
+            MongoError: ClusterTimeFailsRateLimiter (205) if `remote` is more than
+                `AHEAD_SECONDS_MAX` ahead of the wall clock. The clock is then unchanged.
         """
         self.observe_number(number_of(remote))
 
     def observe_number(self, remote: int) -> None:
-        """Take note of another node's time, given as its eight bytes are: as `observe`."""
+        """Like `observe`, for a time given as an integer."""
         if remote <= self.number:
             return
         wall = self._clock.now_ms() // 1000
@@ -109,7 +108,7 @@ class HybridClock:
         self.number, self._now = remote, None
 
     def restore(self, own: Timestamp) -> None:
-        """Take note of a time of the node's own log, however far ahead of the wall clock it is."""
+        """Advance to a time from this node's own log, without the drift check."""
         number = number_of(own)
         if number > self.number:
             self.number, self._now = number, own

@@ -1,8 +1,8 @@
-"""Users' JavaScript in processes of their own, behind the port of `world`.
+"""A pool of worker processes that run user-supplied JavaScript.
 
-A script that never ends, eats memory or brings its engine down costs a process and no more:
-the server goes on, and the process is ended at any time. Processes start when a script first
-needs one and are kept for the next; each is served by one thread, which waits for it.
+A script that loops forever, exhausts memory or crashes the engine takes down only its worker, which
+the server can also kill at any time. Workers start on first use and are reused. Each has one thread
+in the server that blocks on it.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from psdb_world.worker import Worker
 T = TypeVar("T")
 
 SLOTS_MAX: Final = 8
-"""Operations that run scripts at the same time; others wait for their turn."""
+"""The number of operations that can run scripts concurrently. Others wait."""
 _PROGRAM: Final = str(Path(__file__).parent / "script_worker")
 START_SECONDS: Final = 10.0
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class ScriptError(OSError):
-    """The process ended or was ended."""
+    """The worker process exited or was killed."""
 
 
 class Slot:
-    """A thread and, when a script has been called, its process."""
+    """A thread and its worker process, which starts on the first call."""
 
     def __init__(self, number: int) -> None:
         self._worker = Worker(f"script-{number}")
@@ -40,11 +40,10 @@ class Slot:
         self._heap_bytes = 0
 
     def submit(self, work: Callable[[], T]) -> Awaitable[T]:
-        """Run work on the slot's thread."""
         return self._worker.submit(work)
 
     def call(self, session: int, text: str, timeout_seconds: float, heap_bytes: int) -> str:
-        """Ask the process and wait; see `world.ScriptSlot`."""
+        """Call the worker process and block for its reply; see `ports.ScriptSlot`."""
         process = self._process
         if process is None or process.poll() is not None or heap_bytes != self._heap_bytes:
             self.kill()
@@ -68,14 +67,14 @@ class Slot:
             raise ScriptError("the script's process has ended") from None
 
     def kill(self) -> None:
-        """End the process, whatever it does; may be called on any thread."""
+        """Kill the worker process. May be called from any thread."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
             process.wait()
 
     def stop(self, timeout_seconds: float) -> None:
-        """End process and thread."""
+        """Stop the process and the thread."""
         self.kill()
         self._worker.stop(timeout_seconds)
 
@@ -106,7 +105,7 @@ class Slot:
 
 
 class RealScripts:
-    """The slots."""
+    """The pool of script slots; implements `ports.ScriptHost`."""
 
     def __init__(self, slots: int = SLOTS_MAX) -> None:
         self._all: list[Slot] = []
@@ -116,12 +115,12 @@ class RealScripts:
         self._sessions = 0
 
     def session(self) -> int:
-        """Return a number that no other session has."""
+        """Allocate a unique script session id."""
         self._sessions += 1
         return self._sessions
 
     async def acquire(self) -> ScriptSlot:
-        """Take a slot; waits in the order of asking while all are taken."""
+        """Acquire a slot, waiting in arrival order if all are busy."""
         while not self._idle:
             if len(self._all) < self._slots:
                 return self._new_slot()
@@ -142,19 +141,18 @@ class RealScripts:
         return self._all[-1]
 
     def release(self, slot: ScriptSlot) -> None:
-        """Give a slot back."""
         assert isinstance(slot, Slot)
         self._idle.append(slot)
         self._wake()
 
     def here(self) -> ScriptSlot | None:
-        """Return an idle slot for a call on the loop's own thread; None when all are taken."""
+        """Return an idle slot for a call on the event loop thread; None if all are busy."""
         if not self._idle and len(self._all) < self._slots:
             self._idle.append(self._new_slot())
         return self._idle[-1] if self._idle else None
 
     def close(self, timeout_seconds: float = 1.0) -> None:
-        """End all processes and threads."""
+        """Stop all processes and threads."""
         for slot in self._all:
             slot.stop(timeout_seconds)
         self._all.clear()

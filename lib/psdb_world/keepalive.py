@@ -1,13 +1,13 @@
-"""How long a silent connection counts as one, as the kernel is told.
+"""TCP keepalive and timeout settings that detect dead connections.
 
-Networks lose packets without closing, and firewalls forget connections that are idle. Without these
-settings a request waits there for as long as TCP sends it again: a quarter of an hour.
+Networks drop packets without closing connections, and firewalls forget idle ones. Without these
+settings a request would hang for as long as TCP retransmits, about 15 minutes.
 
-- To other servers: what is not acknowledged within 15 seconds ends the connection, so that a read
-  is tried again on another one; idle connections are asked for signs of life. Members of a set,
-  which always have something to say, do not wait so long for each other.
-- To clients: they are asked for signs of life, no more. One that is stopped in a debugger with a
-  reply half read is there all the same (`TCP_USER_TIMEOUT` counts a closed window as silence).
+- Connections to other servers fail if data stays unacknowledged for 15 seconds, so that a read can
+  be retried elsewhere, and are probed when idle. Replica set members, which send constantly, use a
+  shorter timeout.
+- Client connections are only probed when idle. A client paused in a debugger with a half-read reply
+  is still alive, but `TCP_USER_TIMEOUT` would treat its zero window as a failure.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ _SERVERS_IDLE_SECONDS: Final = 30
 _PROBE_SECONDS: Final = 5
 _PROBES: Final = 3
 _DARWIN_DROP_TIME: Final = 0x80
-"""`TCP_RXT_CONNDROPTIME`, which Python does not name."""
+"""macOS's `TCP_RXT_CONNDROPTIME`, which the `socket` module does not define."""
 
 
 def watch_clients(listening: Any) -> None:
-    """Set a listening socket's options, which those that it accepts take over."""
+    """Enable keepalive on a listening socket. Accepted sockets inherit the options."""
     _keep_alive(listening, _CLIENTS_IDLE_SECONDS)
 
 
 def watch_server(connected: Any, silent_seconds: float = SILENT_SECONDS_MAX) -> None:
-    """Set the options of a connection to another server, which may be silent for so long."""
+    """Enable keepalive on a connection to another server, with a timeout of `silent_seconds`."""
     _keep_alive(connected, _SERVERS_IDLE_SECONDS)
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         connected.setsockopt(

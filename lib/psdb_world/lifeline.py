@@ -1,8 +1,8 @@
-"""A supervised process ends with its supervisor, also when its event loop hangs.
+"""A watchdog that ends a supervised process when its supervisor dies, even if the loop hangs.
 
-The supervisor holds the other end of a pipe, which closes when it is gone, however that came
-about. A thread waits for that and asks the loop to stop. A loop that stops in order may take its
-time; one that gives no sign of life any more is not waited for: the journal has what counts.
+The supervisor holds the write end of a pipe, which closes however the supervisor exits. A thread
+waits for that and asks the event loop to stop. An orderly shutdown may take as long as it needs,
+but an unresponsive loop ends the process at once. That is safe because of the write-ahead log.
 """
 
 from __future__ import annotations
@@ -20,13 +20,12 @@ _EXIT_CODE: Final = 1
 
 
 def watch(descriptor: int, stop: Callable[[], None], hangs_seconds: float = _HANGS_SECONDS) -> None:
-    """Have the running loop call `stop` when a pipe closes; end the process if it does not.
+    """Call `stop` on the running loop when a pipe closes; exit the process if the loop hangs.
 
     Args:
-        descriptor: The pipe's reading end; nothing is ever written there.
-        stop: Makes the process stop.
-        hangs_seconds: A loop that gives no sign of life for so long hangs.
-
+        descriptor: The read end of the pipe. Nothing is ever written to it.
+        stop: Starts the shutdown.
+        hangs_seconds: The loop is considered hung if it is unresponsive for this long.
     """
     loop = asyncio.get_running_loop()
     threading.Thread(
@@ -47,7 +46,7 @@ def _watch(
 
 
 def _does(loop: asyncio.AbstractEventLoop, what: Callable[[], None], seconds: float) -> bool:
-    """Tell whether the loop does something in time; one that is closed has nothing left to do."""
+    """Return whether the loop runs a callback in time. A closed loop counts as a timeout."""
     done = threading.Event()
 
     def do() -> None:
@@ -63,4 +62,4 @@ def _does(loop: asyncio.AbstractEventLoop, what: Callable[[], None], seconds: fl
 
 
 def _nothing() -> None:
-    """Show that the loop goes on."""
+    """A no-op callback that probes whether the loop is responsive."""

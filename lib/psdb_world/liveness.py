@@ -1,10 +1,12 @@
-"""Signs of life of a process, sent by a thread of its own whatever its event loop is doing.
+"""Liveness heartbeats sent from a dedicated thread, independently of the event loop's load.
 
-The thread has a connection to each peer and sends it the message it was given, again and again. It
-does not ask whether the loop is busy: turns of a few tenths of a second, one after the other, leave
-the loop too little room for its own heartbeats without ever standing still for long, and what the
-loop does send waits behind the large message that keeps it busy. A process that is stopped sends
-nothing, and a loop that stands still for longer than `STALL_SECONDS_MAX` counts as dead.
+The thread keeps a connection to each peer and repeatedly sends it a fixed message. It does so
+whether or not the loop is busy, for two reasons. A series of loop iterations of a few hundred
+milliseconds each can starve the loop's own heartbeats without any single long stall. And those
+heartbeats queue behind the large message that is keeping the loop busy.
+
+A suspended process sends nothing, and neither does one whose loop has stalled for longer than
+`STALL_SECONDS_MAX`.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ Exchange: TypeAlias = Generator[bytes, bytes, object]
 
 
 class _Peer:
-    """A connection, and how far its greeting has come."""
+    """A connection to a peer and the state of its handshake."""
 
     def __init__(self, address: Address, exchange: Exchange, tls: Tls | None) -> None:
         self._socket = socket.create_connection(address, _CONNECT_SECONDS)
@@ -50,29 +52,28 @@ class _Peer:
         self._heard = b""
 
     def greet(self, reply: bytes | None = None) -> None:
-        """Begin the greeting, or go on with it."""
+        """Start or continue the handshake."""
         assert self._exchange is not None
         try:
-            # A generator that has not begun takes nothing but None.
+            # The first call sends None, which starts the generator.
             self._socket.sendall(self._exchange.send(reply))  # type: ignore[arg-type]
         except StopIteration:
             self._exchange = None
 
     def fileno(self) -> int:
-        """Return the socket's descriptor."""
         return self._socket.fileno()
 
     def send(self, message: bytes) -> None:
-        """Send a message, once the greeting is over."""
+        """Send a message, unless the handshake is still in progress."""
         if self._exchange is None:
             self._socket.sendall(message)
 
     def hear(self) -> bool:
-        """Take what the other side says; return whether it is still there."""
+        """Read from the socket; return whether the connection is still open."""
         try:
             data = self._socket.recv(_SAID_BYTES_MAX)
         except (ssl.SSLWantReadError, TimeoutError):
-            return True  # what came was the encryption's own
+            return True  # only TLS protocol data arrived
         if self._exchange is not None:
             self._heard += data
             if len(self._heard) >= 4 and len(self._heard) >= int.from_bytes(
@@ -83,12 +84,11 @@ class _Peer:
         return bool(data)
 
     def close(self) -> None:
-        """End the connection."""
         self._socket.close()
 
 
 class RealLiveness:
-    """`psdb_world.ports.Liveness` of a process."""
+    """The threaded implementation of `psdb_world.ports.Liveness`."""
 
     def __init__(self, tls: Tls | None = None) -> None:
         self._tls = tls
@@ -99,19 +99,19 @@ class RealLiveness:
         self._thread: threading.Thread | None = None
 
     def send(self, messages: dict[Address, bytes], greeting: Callable[[], Exchange]) -> None:
-        """Take what is to be sent from now on, by address."""
+        """Set the message to send to each address from now on."""
         self._greeting = greeting
-        self._messages = messages  # replaced as a whole: the thread sees one or the other
+        self._messages = messages  # replaced atomically, so the thread needs no lock
         if messages and self._thread is None and not self._ended.is_set():
             self._thread = threading.Thread(target=self._run, name="liveness", daemon=True)
             self._thread.start()
 
     def alive(self) -> None:
-        """Note that the loop goes on."""
+        """Record that the event loop is making progress."""
         self._alive = time.monotonic()
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Stop sending."""
         self._ended.set()
         self._messages = {}
 
@@ -135,7 +135,7 @@ class RealLiveness:
 
 
 def _send(peers: dict[Address, _Peer], messages: dict[Address, bytes]) -> None:
-    """Send each connected peer its message; drop the connections that take none."""
+    """Send each connected peer its message, and drop the connections that fail."""
     for address, message in messages.items():
         if address in peers:
             try:
@@ -150,7 +150,7 @@ def _connect_one(
     again: dict[Address, float],
     connect: Callable[[Address], _Peer],
 ) -> None:
-    """Try to connect to one peer: several that are out of reach must not silence the others."""
+    """Try at most one connection, so that unreachable peers do not delay the others' messages."""
     now = time.monotonic()
     for address in missing:
         if now >= again.get(address, 0.0):
@@ -162,10 +162,10 @@ def _connect_one(
 
 
 def _forget_ended(peers: dict[Address, _Peer]) -> None:
-    """Go on with greetings; drop the connections that the other side ended or refused."""
+    """Continue pending handshakes, and drop the connections that were closed or rejected."""
     ready = readable(peers.values(), 0)
     for address in [address for address, peer in peers.items() if peer.fileno() in ready]:
-        # Nobody answers the messages: it is the greeting, the end, or an error's text before it.
+        # The messages get no replies, so any input is a handshake reply, an error or EOF.
         with contextlib.suppress(OSError, MongoError):
             if peers[address].hear():
                 continue

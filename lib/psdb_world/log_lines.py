@@ -1,7 +1,7 @@
-"""How lines of the log look: structlog processors for MongoDB's structured JSON and for people.
+"""Log formatting: structlog processors for MongoDB's structured JSON and for readable text.
 
-`Entries` gives a line MongoDB's fields, `KeptLines` makes JSON of them and keeps it for `getLog`;
-then comes what is written: `as_json` or `Readable`.
+`Entries` converts an event to MongoDB's fields. `KeptLines` serializes them and retains the line
+for `getLog`. Finally `as_json` or `Readable` renders the output.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from psdb_world.ports import Clock
 
 LINES_KEPT: Final = 1024
 STRING_BYTES_MAX: Final = 10 * 1024
-"""Longer strings are cut (MongoDB's maxLogSizeKB)."""
+"""Longer strings are truncated (MongoDB's `maxLogSizeKB`)."""
 
 _COLOURS: Final = {"D": "\033[2m", "E": "\033[31m", "F": "\033[31;1m", "W": "\033[33m"}
 _COLOUR_OFF: Final = "\033[0m"
 
 Entry: TypeAlias = dict[str, Any]
-"""A line in MongoDB's fields."""
+"""A log line as a dictionary of MongoDB's fields."""
 
 
 def _jsonable(value: Any) -> Any:
-    """Return what JSON can hold for a value it cannot: ids and times as in Extended JSON."""
+    """Convert a value that JSON cannot encode, using Extended JSON for ids and timestamps."""
     kind = type(value).__name__
     if kind == "ObjectId":
         return {"$oid": str(value)}
@@ -45,7 +45,7 @@ _DETAIL: Final = json.JSONEncoder(default=_jsonable, ensure_ascii=False)
 
 
 def _cut_strings(attr: EventDict) -> Entry:
-    """Cut overlong strings; return what was cut from which."""
+    """Truncate long strings in place; return the line's `truncated` field."""
     cut: Entry = {}
     for name, value in attr.items():
         if type(value) is str and len(value) > STRING_BYTES_MAX:
@@ -59,12 +59,12 @@ def _to_json(entry: EventDict) -> str:
     try:
         line = _JSON.encode(entry)
     except (TypeError, ValueError, RecursionError):
-        # A key that is no string, a NaN, a cycle: the line must come out all the same.
+        # A non-string key, a NaN or a cycle must not prevent the line from being logged.
         attr = {str(name): str(value) for name, value in entry["attr"].items()}
         line = _JSON.encode({**entry, "attr": attr})
     if line.isascii():
         return line
-    # Halves of surrogate pairs (from file names) have no UTF-8, but JSON has an escape for them.
+    # Lone surrogates, which occur in file names, have no UTF-8 form but do have JSON escapes.
     return line.encode("utf-8", "backslashreplace").decode()
 
 
@@ -78,14 +78,14 @@ def _detail(value: Any) -> str:
 
 
 class Entries:
-    """Makes MongoDB's fields of what was bound and what was said: `t s c id svc ctx msg attr`."""
+    """A processor that builds MongoDB's log fields: `t s c id svc ctx msg attr`."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._second = (-1, "")
 
     def __call__(self, _log: Any, _method: str, event: EventDict) -> Entry:
-        """Take a line's fields out of the event; the rest are its attributes."""
+        """Extract the top-level fields from the event. The remaining ones become `attr`."""
         entry: Entry = {
             "t": {"$date": self.now()},
             "s": event.pop("severity"),
@@ -103,7 +103,7 @@ class Entries:
         return entry
 
     def now(self) -> str:
-        """Return the wall time as lines have it."""
+        """Return the current wall time in the log's format."""
         seconds, milliseconds = divmod(self._clock.now_ms(), 1000)
         known, text = self._second
         if seconds != known:
@@ -113,14 +113,13 @@ class Entries:
 
 
 class KeptLines:
-    """Keeps the last lines as JSON, and the warnings longer; both forms go on."""
+    """A processor that retains recent lines and warnings as JSON, and passes on both forms."""
 
     def __init__(self) -> None:
         self.recent: deque[str] = deque(maxlen=LINES_KEPT)
         self.warnings: deque[str] = deque(maxlen=LINES_KEPT)
 
     def __call__(self, _log: Any, _method: str, entry: EventDict) -> Entry:
-        """Keep a line."""
         line = _to_json(entry)
         self.recent.append(line)
         if entry["s"] == "W":
@@ -129,25 +128,25 @@ class KeptLines:
 
 
 def as_json(_log: Any, _method: str, forms: EventDict) -> str:
-    """Write the line as it is kept."""
+    """Render a line as JSON."""
     line: str = forms["json"]
     return line
 
 
 class Readable:
-    """Writes lines for people, on a terminal with colours."""
+    """A processor that renders human-readable lines, optionally in color."""
 
     def __init__(self, *, colours: bool) -> None:
         self._colours = colours
 
     def __call__(self, _log: Any, _method: str, forms: EventDict) -> str:
-        """Write time, severity, component, message and `name=value` of each attribute."""
+        """Render the time, severity, component, message and `name=value` for each attribute."""
         entry: Entry = forms["entry"]
         text = f"{entry['t']['$date'][11:23]} {entry['s']:2} {entry['c']:8} {entry['msg']}"
         if "attr" in entry:
             details = " ".join(f"{name}={_detail(value)}" for name, value in entry["attr"].items())
             text = f"{text}  {details}"
-        # What comes from a client must not steer the terminal.
+        # Escape control characters, so that client input cannot control the terminal.
         text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
         colour = _COLOURS.get(entry["s"][0]) if self._colours else None
         return f"{colour}{text}{_COLOUR_OFF}" if colour else text

@@ -1,8 +1,8 @@
-"""The log of a process: structlog's processors, and a thread that writes what they make.
+"""The log backend of a process: the structlog pipeline and a non-blocking writer thread.
 
-Neither a reader that takes no lines nor a disk that hangs holds the node up: lines wait in memory
-up to a bound, then they are dropped, and when the others are out the log tells how many. `getLog`
-has the last lines in any case.
+A stalled reader or a hung disk never blocks the server. Lines are buffered up to a limit and then
+dropped, and once the buffer has drained a warning reports how many were lost. `getLog` has the
+latest lines regardless.
 """
 
 from __future__ import annotations
@@ -20,24 +20,22 @@ from psdb_world.ports import Clock
 
 VERBOSITY_MAX: Final = 5
 WAITING_BYTES_MAX: Final = 4 * 2**20
-"""Lines beyond this are dropped until all that wait are written."""
+"""The buffer limit. Once it is exceeded, lines are dropped until the buffer is empty."""
 _FLUSH_SECONDS: Final = 1.0
 _PAUSE_SECONDS: Final = 0.005
-"""Lines that come so soon after others are written together: to wake a thread for each costs the
-loop more than to make it."""
+"""Lines are batched over this interval: waking the thread costs the loop more than formatting."""
 _FILE_MODE: Final = 0o600
 
 
 class Output:
-    """Writes lines to a file descriptor, on a thread of its own.
+    """Writes lines to a file descriptor from a dedicated thread.
 
     Args:
         descriptor: Open for writing.
-        path: The file's name, for `rotate`; "" for what is no file.
+        path: The file's path, for `rotate`; "" if the output is not a file.
 
     Attributes:
-        on_lost: Told, once lines go out again, how many did not.
-
+        on_lost: Called with the number of dropped lines once writing works again.
     """
 
     def __init__(self, descriptor: int, path: str = "") -> None:
@@ -56,11 +54,11 @@ class Output:
 
     @classmethod
     def to_file(cls, path: str) -> Output:
-        """Append to a file, which is made with mode 0600; OSError when it cannot be opened."""
+        """Open a file for appending, creating it with mode 0600. Raises OSError on failure."""
         return cls(_open(path), path)
 
     def write(self, line: str) -> None:
-        """Have a line written soon; drop it when too much waits already."""
+        """Queue a line, or drop it if the buffer is full."""
         data = f"{line}\n".encode()
         with self._lock:
             if self._is_full or self._waiting_bytes + len(data) > WAITING_BYTES_MAX:
@@ -78,24 +76,24 @@ class Output:
                     self._changed.notify_all()
 
     def flush(self) -> None:
-        """Wait until all is written, but not long: before the process ends."""
+        """Wait briefly for the queued lines to be written, before the process exits."""
         with self._lock:
             self._changed.wait_for(lambda: self._is_idle, _FLUSH_SECONDS)
 
     def rotate(self, when: str) -> None:
-        """Let a file carry the time in its name, and begin a new one; a pipe stays as it is."""
+        """Rename the file with a timestamp suffix and start a new one. Does nothing for a pipe."""
         if not self._path:
             return
         target = f"{self._path}.{when}"
         number = 1
         while os.path.exists(target if number == 1 else f"{target}-{number}"):  # noqa: PTH110
-            number += 1  # the one before was within this second
+            number += 1  # it was already rotated within this second
         os.replace(self._path, target if number == 1 else f"{target}-{number}")  # noqa: PTH105
         descriptor = _open(self._path)
         os.dup2(descriptor, self._descriptor, inheritable=False)
         os.close(descriptor)
 
-    # -- the thread ---------------------------------------------------------------------------
+    # -- writer thread ------------------------------------------------------------------------
 
     def _run(self) -> None:
         while True:
@@ -120,12 +118,12 @@ class Output:
             time.sleep(_PAUSE_SECONDS)
 
     def _put(self, data: bytes) -> int:
-        """Write lines; return how many of them an error took (a full disk, a closed pipe)."""
+        """Write lines; return how many were lost to an error such as a full disk or closed pipe."""
         rest = b"\n" + data if self._is_torn else data
         while rest:
             try:
                 written = os.write(self._descriptor, rest)
-            except BlockingIOError:  # whoever shares the pipe made it so
+            except BlockingIOError:  # another process made the shared pipe non-blocking
                 room = select.poll()
                 room.register(self._descriptor, select.POLLOUT)
                 room.poll()
@@ -146,18 +144,17 @@ def _ignore(_lines: int) -> None:
 
 
 class RealLog:
-    """The log behind the loggers of a process.
+    """The backend of a process's loggers; implements `psdb_world.log.Log`.
 
     Args:
-        clock: Where the time of a line comes from.
-        output: Where lines go; None keeps them in memory only.
-        service: `svc` of each line: `S` shard, `R` router, `-` neither.
-        readable: Lines for people, not JSON.
-        colours: In colours as well.
+        clock: The source of timestamps.
+        output: The destination. With None, lines are only kept in memory.
+        service: The `svc` field: `S` for a shard, `R` for a router, otherwise `-`.
+        readable: Write human-readable text instead of JSON.
+        colours: Use terminal colors in that text.
 
     Attributes:
-        logger: What all loggers of the process are bound from.
-
+        logger: The root logger of the process.
     """
 
     def __init__(
@@ -179,7 +176,6 @@ class RealLog:
             output.on_lost = self._tell_lost
 
     def msg(self, line: str) -> None:
-        """Write a line."""
         if self._output is not None:
             self._output.write(line)
 
@@ -191,16 +187,16 @@ class RealLog:
     # -- verbosity ----------------------------------------------------------------------------
 
     def is_enabled(self, component: str, level: int) -> bool:
-        """Tell whether lines of this debug level are written for the component."""
+        """Return whether a component logs debug lines of this level."""
         verbosity = self._verbosity.get(component)
         if verbosity is None:
             verbosity = self._verbosity.get("", 0)
         return level <= verbosity
 
     def set_verbosity(self, component: str, level: int) -> None:
-        """Write debug lines up to a level, 0 to 5; component "" is the default of all others.
+        """Set a component's debug level (0 to 5). Component "" sets the default.
 
-        Level -1 takes a component's own setting back.
+        Level -1 makes a component use the default again.
         """
         if level < 0:
             self._verbosity.pop(component, None)
@@ -218,11 +214,11 @@ class RealLog:
         return list(self._kept.warnings)
 
     def rotate(self) -> None:
-        """Begin a new log file (SIGUSR1, `logRotate`); a log that is no file is left alone."""
+        """Start a new log file (SIGUSR1, `logRotate`). Does nothing if the log is not a file."""
         if self._output is not None:
             self._output.rotate(self._entries.now()[:19].replace(":", "-"))
 
     def flush(self) -> None:
-        """Wait until all is written, but not long: before the process ends."""
+        """Wait briefly for the queued lines to be written, before the process exits."""
         if self._output is not None:
             self._output.flush()

@@ -1,6 +1,6 @@
-"""Wait for files to become readable, whatever their numbers.
+"""Waiting for file descriptors to become readable, using `poll`.
 
-`select.select` refuses descriptors from 1024 on: a server with a thousand connections has them.
+`select.select` rejects descriptors of 1024 and above, which a busy server has.
 """
 
 from __future__ import annotations
@@ -11,15 +11,13 @@ from typing import Protocol
 
 
 class File(Protocol):
-    """What has a descriptor."""
+    """An object with a file descriptor."""
 
-    def fileno(self) -> int:
-        """Return it."""
-        ...
+    def fileno(self) -> int: ...
 
 
 def readable(files: Iterable[File], timeout_seconds: float) -> set[int]:
-    """Return the descriptors that can be read, or were closed; wait for the first so long."""
+    """Wait up to the timeout; return the descriptors that are readable or closed."""
     poll = select.poll()
     for file in files:
         poll.register(file.fileno(), select.POLLIN)

@@ -1,11 +1,12 @@
-"""The world a node lives in: clock, random, disk, network, log (the ports of simulation).
+"""The interfaces (ports) to the environment: clock, randomness, disk, network and logging.
 
-A node takes all of these as one object and uses nothing else of the outside. The real ones
-stand in `psdb_world.real`; the simulator brings its own. Timers are asyncio's, so the
-simulator swaps the event loop as well. Threads exist only behind these ports.
+A server receives all of them as one `World` and has no other access to the operating system.
+`psdb_world.real` has the real implementations, and the deterministic simulator has its own. Timers
+are asyncio's, so the simulator also replaces the event loop. Threads exist only behind these
+interfaces.
 
-Invariant of `Disk`: nothing written is durable before `fdatasync` on the file returned, and
-no name is durable before `fsync_dir` of its folder returned.
+The contract of `Disk`: written data is not durable until `fdatasync` on the file has returned, and
+a directory entry is not durable until `fsync_dir` on its directory has returned.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ class Clock(Protocol):
         ...
 
     def monotonic(self) -> float:
-        """Seconds that never go backwards, of unknown origin."""
+        """Monotonic time in seconds since an arbitrary origin."""
         ...
 
 
 class Random:
-    """A node's only source of randomness; `seed` None takes the operating system's entropy."""
+    """A server's only source of randomness. With `seed=None` it is seeded by the system."""
 
     def __init__(self, seed: int | None, clock: Clock) -> None:
         self._random = random.Random(seed)  # noqa: S311 -- identifiers, not secrets
@@ -51,14 +52,14 @@ class Random:
         self._counter = self._random.getrandbits(24)
 
     def object_id(self) -> ObjectId:
-        """Make a fresh ObjectId: seconds, a value of this process, a counter."""
+        """Return a new ObjectId: seconds, a per-process value and a counter."""
         self._counter = (self._counter + 1) & 0xFFFFFF
         seconds = (self._clock.now_ms() // 1000) & 0xFFFFFFFF
         raw = seconds.to_bytes(4, "big") + self._process + self._counter.to_bytes(3, "big")
         return ObjectId(raw)
 
     def uuid(self) -> bytes:
-        """Sixteen bytes of a version 4 UUID."""
+        """Return the 16 bytes of a version 4 UUID."""
         raw = bytearray(self._random.randbytes(16))
         raw[6] = (raw[6] & 0x0F) | 0x40
         raw[8] = (raw[8] & 0x3F) | 0x80
@@ -73,38 +74,37 @@ class Random:
         return self._random.randrange(stop)
 
     def cursor_id(self) -> int:
-        """Return a positive 63-bit number that is not zero."""
+        """Return a positive integer that fits in an int64."""
         return self._random.getrandbits(62) + 1
 
 
 class DiskFile(Protocol):
-    """An open file that is written at its end only."""
+    """An open, append-only file."""
 
     def write(self, data: bytes) -> None:
-        """Append all of `data`; raise OSError on a full or failing disk."""
+        """Append all of `data`. Raises OSError if the disk is full or failing."""
         ...
 
     def pad(self, size_bytes: int) -> None:
-        """Put blanks behind what was written, up to this size or as far as the disk has room.
+        """Preallocate the file with spaces up to this size, or as far as free space allows.
 
-        Writes go over them, and their syncs have no new size to save. `truncate` takes them away.
+        Later writes overwrite the padding, so their syncs need not update the file size. `truncate`
+        removes it.
         """
         ...
 
     def fdatasync(self) -> None:
-        """Make what was written durable. An error is final for this file."""
+        """Make the written data durable. After an error the file cannot be written again."""
         ...
 
-    def truncate(self, size_bytes: int) -> None:
-        """Cut the file to this size."""
-        ...
+    def truncate(self, size_bytes: int) -> None: ...
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Read at most `size_bytes` from `offset`."""
         ...
 
     def size(self) -> int:
-        """Size in bytes, unsynced bytes included."""
+        """Return the size in bytes, including unsynced data."""
         ...
 
     def close(self) -> None:
@@ -113,94 +113,92 @@ class DiskFile(Protocol):
 
 
 class Disk(Protocol):
-    """Files by path. The synchronous calls may block: long ones run through `submit`."""
+    """A file system. Its methods may block, so run slow ones through `submit`."""
 
     def open(self, path: str) -> DiskFile:
-        """Open for reading and appending; create the file when it is not there."""
+        """Open a file for reading and appending, creating it if necessary."""
         ...
 
     def open_nameless(self) -> DiskFile:
-        """Open an empty temporary file that nobody else can open.
+        """Open an empty, anonymous temporary file.
 
-        Its space comes back when it is closed, or when the process ends.
+        Its space is freed when it is closed or the process exits.
         """
         ...
 
     def read(self, path: str) -> bytes:
-        """Whole content; FileNotFoundError when there is none."""
+        """Return a file's contents. Raises FileNotFoundError if it does not exist."""
         ...
 
     def exists(self, path: str) -> bool:
-        """Tell whether a file or folder has this name."""
+        """Return whether a file or directory exists."""
         ...
 
     def list(self, path: str) -> list[str]:
-        """Names in a folder, sorted; empty when there is no such folder, or when it is a file."""
+        """Return a directory's sorted entries; empty if `path` is missing or is a file."""
         ...
 
     def make_dirs(self, path: str) -> None:
-        """Create the folder and its parents, mode 0700."""
+        """Create a directory and its parents with mode 0700."""
         ...
 
-    def remove(self, path: str) -> None:
-        """Remove a file."""
-        ...
+    def remove(self, path: str) -> None: ...
 
     def remove_dir(self, path: str) -> None:
-        """Remove an empty folder."""
+        """Remove an empty directory."""
         ...
 
     def rename(self, source: str, target: str) -> None:
-        """Replace `target` by `source` atomically (durable after `fsync_dir`)."""
+        """Atomically replace `target` with `source`. Durable only after `fsync_dir`."""
         ...
 
     def fsync_dir(self, path: str) -> None:
-        """Make the names in a folder durable."""
+        """Make a directory's entries durable."""
         ...
 
     def refresh(self, path: str) -> None:
-        """Make a file's bytes durable, and let the next read come from the device.
+        """Sync a file and drop its cached pages, so that the next read comes from the device.
 
-        After a failed sync of another process, memory may show bytes that the device does not
-        have, and a further sync reports success.
+        After another process's sync has failed, the page cache may hold data that the device lacks,
+        and a further sync reports success.
         """
         ...
 
     def space(self, path: str) -> tuple[int, int]:
-        """Bytes used and bytes in all of the file system that holds `path`."""
+        """Return the used and total bytes of the file system that holds `path`."""
         ...
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take the lock file or raise BlockingIOError; return what releases it."""
+        """Lock a file and return the function that unlocks it. Raises BlockingIOError if held."""
         ...
 
     def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
-        """Run `work` on the named thread (one a log), in the order of submission."""
+        """Run `work` on the named thread. Each thread runs its work in submission order."""
         ...
 
     @property
     def durable(self) -> bool:
-        """Whether a sync does anything (`--durability`)."""
+        """Whether syncs are performed (`--durability`)."""
         ...
 
     def is_quick(self, thread: str) -> bool:
-        """Tell whether the named thread is idle and its disk has been answering at once.
+        """Return whether the named thread is idle and its recent disk operations were fast.
 
-        Then the caller may run a short piece of the thread's work itself, through `here`.
+        If so, the caller may run a short operation inline with `here`.
         """
         ...
 
     def here(self, thread: str, work: Callable[[], T]) -> T:
-        """Run `work` of the named thread on the caller's; only while `is_quick`."""
+        """Run the named thread's `work` inline. Allowed only while `is_quick` is true."""
         ...
 
     def append_here(self, thread: str, file: DiskFile, data: bytes) -> bool:
-        """Write and sync on the caller's thread if the named one `is_quick`; tell whether it is."""
+        """Write and sync inline if the named thread `is_quick`; return whether that was done."""
         ...
 
 
 class Listener(Protocol):
-    """A listening address."""
+    """A listening socket."""
 
     @property
     def port(self) -> int:
@@ -208,19 +206,20 @@ class Listener(Protocol):
         ...
 
     def close(self) -> None:
-        """Accept no more connections."""
+        """Stop accepting connections."""
         ...
 
 
 class Network(Protocol):
-    """Byte streams by address, with asyncio's transports and protocols."""
+    """TCP-like byte streams that use asyncio's transports and protocols."""
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
-        """Accept connections; raise OSError when the address cannot be bound.
+        """Accept connections on an address. Raises OSError if it cannot be bound.
 
-        Other processes may listen at a `shared` one too; the system gives each connection to one.
+        With `shared`, other processes may bind the same address, and the kernel distributes the
+        connections.
         """
         ...
 
@@ -232,89 +231,88 @@ class Network(Protocol):
         *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
-        """Open a connection and return its protocol; raise OSError on failure.
+        """Open a connection and return its protocol. Raises OSError on failure.
 
-        It ends when nothing of what was sent is acknowledged for `silent_seconds`.
+        The connection fails if sent data stays unacknowledged for `silent_seconds`.
         """
         ...
 
 
 class ScriptSlot(Protocol):
-    """A thread that may run users' JavaScript, in a process that can be ended at any time."""
+    """A thread that runs user JavaScript in a worker process, which can be killed at any time."""
 
     def submit(self, work: Callable[[], T]) -> Awaitable[T]:
         """Run `work` on the slot's thread."""
         ...
 
     def call(self, session: int, text: str, timeout_seconds: float, heap_bytes: int) -> str:
-        """Ask the script process and block until it answers.
+        """Send a request to the worker process and block until it replies.
 
         Args:
-            session: Scripts of one session share globals; another's sees none of them.
-            text: What `lib/psdb_base/script_worker/prelude.js` takes.
-            timeout_seconds: Then the process is ended and TimeoutError raised.
-            heap_bytes: Memory that scripts may take.
+            session: Scripts in one session share globals; sessions are isolated from each other.
+            text: The request, in the format described in `script_worker/prelude.js`.
+            timeout_seconds: After this time the process is killed and TimeoutError is raised.
+            heap_bytes: The memory limit for scripts.
 
-        Raises OSError when the process ended.
+        Raises OSError if the process exited.
         """
         ...
 
     def kill(self) -> None:
-        """End the process, and with it the call that runs; any thread may say so."""
+        """Kill the process, which aborts the running call. May be called from any thread."""
         ...
 
 
 class ScriptHost(Protocol):
-    """What runs users' JavaScript."""
+    """A pool of slots for running user JavaScript."""
 
     def session(self) -> int:
-        """Return a number that no other session has."""
+        """Allocate a unique script session id."""
         ...
 
     async def acquire(self) -> ScriptSlot:
-        """Take a slot; wait in the order of asking while all are taken."""
+        """Acquire a slot, waiting in arrival order if all are busy."""
         ...
 
     def release(self, slot: ScriptSlot) -> None:
-        """Give a slot back."""
+        """Return a slot to the pool."""
         ...
 
     def here(self) -> ScriptSlot | None:
-        """Return an idle slot for one short call on the loop's own thread, None without one."""
+        """Return an idle slot, if any, for one short call on the event loop thread."""
         ...
 
 
 class Liveness(Protocol):
-    """Sends messages to other processes again and again, however busy this one's event loop is."""
+    """Sends periodic heartbeats to other processes, however busy the event loop is."""
 
     def send(
         self,
         messages: dict[tuple[str, int], bytes],
         greeting: Callable[[], Generator[bytes, bytes, object]],
     ) -> None:
-        """Take what is to be sent from now on.
+        """Set the messages to send from now on.
 
         Args:
-            messages: By address: whole messages that want no answer.
-            greeting: Gives the messages with which a connection begins, and takes their replies.
-
+            messages: For each address, a whole message that expects no reply.
+            greeting: Creates a connection's handshake, which yields messages and receives replies.
         """
         ...
 
     def alive(self) -> None:
-        """Note that the loop goes on; when this is not called for long, nothing goes out."""
+        """Record that the event loop is making progress. Sending stops if calls cease."""
         ...
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Stop sending."""
         ...
 
 
 class Memory(Protocol):
-    """The process's memory."""
+    """Control of the process's memory allocator."""
 
     def give_back(self) -> Awaitable[int]:
-        """Give memory that was freed back to the system, if it is much; return the bytes."""
+        """Return freed memory to the system if there is enough; the result is the bytes freed."""
         ...
 
 
@@ -323,7 +321,7 @@ def _no_secrets(_size_bytes: int) -> bytes:
 
 
 class World(Struct, frozen=True):
-    """All that a node may touch."""
+    """A server's entire interface to its environment."""
 
     clock: Clock
     random: Random
@@ -331,22 +329,22 @@ class World(Struct, frozen=True):
     network: Network
     log: Logger
     scripts: Callable[[], ScriptHost] | None = None
-    """The host of users' scripts; None where there are none."""
+    """Returns the JavaScript host; None if scripts are unavailable."""
     liveness: Liveness | None = None
-    """Signs of life that wait for no loop; None where nobody sends any."""
+    """The heartbeat sender that is independent of the event loop, if any."""
     memory: Memory | None = None
-    """None where the system gets back by itself what is freed, or never."""
+    """None on platforms where freed memory cannot be returned explicitly."""
     secrets: Callable[[int], bytes] = _no_secrets
-    """So many bytes that nobody can guess, for nonces and salts."""
+    """Returns cryptographically secure random bytes, for nonces and salts."""
     cluster_keys: tuple[bytes, ...] = ()
-    """What the servers of this cluster know and nobody else; see `psdb_wire.handshake`."""
+    """The shared secrets for internal authentication; see `psdb_wire.handshake`."""
     time_keys: tuple[bytes, ...] = ()
-    """What cluster times are signed with where users log in."""
+    """The keys that sign cluster times when authentication is enabled."""
     takes_keyless: bool = False
-    """Servers that have no key yet are servers too: the cluster is about to get one."""
+    """Whether to accept cluster members that have no key yet (`--transitionToAuth`)."""
     tls: Tls | None = None
-    """This server's certificates, None where nothing is encrypted."""
+    """This server's TLS configuration; None if TLS is disabled."""
     faults: Faults | None = None
-    """Takes the orders of tests; None where there are none to be ordered."""
+    """The fault injection controls for tests; None if disabled."""
     connections_max: int = 1000
-    """To one other server, at most."""
+    """The maximum number of connections to each other server."""

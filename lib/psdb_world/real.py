@@ -1,10 +1,10 @@
-"""The real world: system clock, sockets, files, threads and log, behind the ports of `world`.
+"""The real implementations of `psdb_world.ports`: system clock, files, sockets and threads.
 
-Files are made with mode 0600 and folders with 0700. Each named disk thread runs its work in
-the order of submission and reports to the event loop in as few wake-ups as can be.
+Files are created with mode 0600 and directories with 0700. Each named disk thread runs its work in
+submission order, and batches the wakeups of the event loop.
 """
 
-# The ports name files by strings, and this module owns the calls of `os`:
+# The ports take paths as strings, and this module is the one that calls `os` directly:
 # ruff: noqa: PTH100, PTH102, PTH105, PTH106, PTH108, PTH112, PTH120, PTH208
 from __future__ import annotations
 
@@ -38,27 +38,26 @@ FILE_MODE: Final = 0o600
 FOLDER_MODE: Final = 0o700
 LISTEN_BACKLOG: Final = 1024
 FILES: Final = Reserve()
-"""The process's descriptors for files."""
+"""The process's reserve of file descriptors."""
 _OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
 _BLANKS: Final = b" " * 4096
-"""Written a page at a time: of more Linux makes large folios, which take longer to sync."""
+"""Padding is written one page at a time: larger writes create large folios, which sync slower."""
 
 
 class RealClock:
     """The system's clocks."""
 
     def now_ms(self) -> int:
-        """Wall time in milliseconds since 1970."""
         return time.time_ns() // 1_000_000
 
     monotonic = staticmethod(time.monotonic)
-    """Seconds that never go backwards; every command asks for them several times."""
+    """Bound directly to `time.monotonic`, because every command calls it several times."""
 
 
 def _sync_full(descriptor: int) -> None:
-    """Make a file or folder durable; on macOS only F_FULLFSYNC empties the drive's cache.
+    """Sync a file or directory on macOS, where only F_FULLFSYNC flushes the drive's cache.
 
-    File systems that are not Apple's may not know it; their `fsync` is all there is.
+    Falls back to `fsync` on file systems that do not support it.
     """
     import fcntl
 
@@ -77,7 +76,7 @@ _sync_names: Final[Callable[[int], None]] = _sync_full if sys.platform == "darwi
 
 
 class RealFile:
-    """An open file that is written at its end only. After a failed sync it takes no more."""
+    """An open, append-only file. After a failed sync it rejects all writes."""
 
     __slots__ = ("_descriptor", "_failed", "path")
 
@@ -90,7 +89,6 @@ class RealFile:
         return OSError(f"{self.path}: an earlier sync failed; what was written may be lost")
 
     def write(self, data: bytes) -> None:
-        """Append all of `data`."""
         if self._failed:
             raise self._refusal()
         written = os.write(self._descriptor, data)
@@ -100,7 +98,7 @@ class RealFile:
                 rest = rest[os.write(self._descriptor, rest) :]
 
     def pad(self, size_bytes: int) -> None:
-        """Put blanks behind the last write; the next ones go on where that has ended."""
+        """Append spaces without moving the write position, so later writes overwrite them."""
         import fcntl
 
         flags = fcntl.fcntl(self._descriptor, fcntl.F_GETFL)
@@ -116,7 +114,6 @@ class RealFile:
                 raise
 
     def fdatasync(self) -> None:
-        """Make what was written durable."""
         if self._failed:
             raise self._refusal()
         try:
@@ -126,14 +123,13 @@ class RealFile:
             raise
 
     def truncate(self, size_bytes: int) -> None:
-        """Cut the file to this size."""
         if self._failed:
             raise self._refusal()
         os.ftruncate(self._descriptor, size_bytes)
         os.lseek(self._descriptor, size_bytes, os.SEEK_SET)
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """Read at most `size_bytes` from `offset`; less only at the file's end."""
+        """Read `size_bytes` from `offset`, or fewer at the end of the file."""
         pieces: list[bytes] = []
         while size_bytes and (data := os.pread(self._descriptor, size_bytes, offset)):
             pieces.append(data)
@@ -142,31 +138,28 @@ class RealFile:
         return b"".join(pieces)
 
     def size(self) -> int:
-        """Size in bytes."""
         return os.fstat(self._descriptor).st_size
 
     def close(self) -> None:
-        """Close without syncing."""
         if self._descriptor >= 0:
             FILES.close(self._descriptor)
             self._descriptor = -1
 
 
 class UnsyncedFile(RealFile):
-    """A file whose bytes are left to the system: a power cut may take the last ones."""
+    """A file that is never synced, so a power failure may lose its latest writes."""
 
     __slots__ = ()
 
     def fdatasync(self) -> None:
-        """Promise nothing."""
+        """Do nothing."""
 
 
 class RealDisk:
-    """The file system.
+    """The real file system.
 
     Args:
-        durable: Whether what is synced is on the disk; otherwise nothing waits for that.
-
+        durable: Whether to perform syncs. If false, they do nothing.
     """
 
     def __init__(self, *, durable: bool = True) -> None:
@@ -175,11 +168,11 @@ class RealDisk:
         self._workers: dict[str, Worker] = {}
 
     def open(self, path: str) -> DiskFile:
-        """Open for reading and appending; symbolic links are refused."""
+        """Open a file for reading and appending. Symbolic links are rejected."""
         return RealFile(path) if self.durable else UnsyncedFile(path)
 
     def open_nameless(self) -> DiskFile:
-        """Open a temporary file and take its name away."""
+        """Create a temporary file and unlink it."""
         folder = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- nobody can guess the name
         path = f"{folder}/psdb-{os.getpid()}-{secrets.token_hex(16)}"
         file = RealFile(path)
@@ -187,7 +180,6 @@ class RealDisk:
         return file
 
     def read(self, path: str) -> bytes:
-        """Whole content; FileNotFoundError when there is none."""
         descriptor = FILES.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             with open(descriptor, "rb", closefd=False) as file:
@@ -196,18 +188,16 @@ class RealDisk:
             FILES.close(descriptor)
 
     def exists(self, path: str) -> bool:
-        """Tell whether a file or folder has this name."""
         return os.path.lexists(path)
 
     def list(self, path: str) -> list[str]:
-        """Names in a folder, sorted; empty when there is no such folder, or when it is a file."""
         try:
             return sorted(os.listdir(path))
         except (FileNotFoundError, NotADirectoryError):
             return []
 
     def make_dirs(self, path: str) -> None:
-        """Create the folder and its parents, mode 0700 each; those that exist keep theirs."""
+        """Create a directory and its parents with mode 0700. Existing ones keep their mode."""
         missing: list[str] = []
         current = os.path.abspath(path)
         while not os.path.isdir(current):
@@ -221,19 +211,15 @@ class RealDisk:
                     raise
 
     def remove(self, path: str) -> None:
-        """Remove a file."""
         os.unlink(path)
 
     def remove_dir(self, path: str) -> None:
-        """Remove an empty folder."""
         os.rmdir(path)
 
     def rename(self, source: str, target: str) -> None:
-        """Replace `target` by `source` atomically."""
         os.replace(source, target)
 
     def fsync_dir(self, path: str) -> None:
-        """Make the names in a folder durable."""
         if not self.durable:
             return
         descriptor = FILES.open(path, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0))
@@ -243,7 +229,7 @@ class RealDisk:
             FILES.close(descriptor)
 
     def refresh(self, path: str) -> None:
-        """Sync a file and drop its pages, which is a hint that Linux follows for clean ones."""
+        """Sync a file and advise the kernel to drop its pages, which Linux does for clean ones."""
         if not self.durable:
             return
         descriptor = FILES.open(path, _OPEN_FLAGS, FILE_MODE)
@@ -255,13 +241,12 @@ class RealDisk:
             FILES.close(descriptor)
 
     def space(self, path: str) -> tuple[int, int]:
-        """Ask the file system for bytes used and bytes in all."""
         found = os.statvfs(path)
         total = found.f_blocks * found.f_frsize
         return total - found.f_bfree * found.f_frsize, total
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take the lock file, which then holds our process id; BlockingIOError if it is taken."""
+        """Lock a file and write this process's id to it. Raises BlockingIOError if it is held."""
         import fcntl
 
         descriptor = os.open(path, _OPEN_FLAGS, FILE_MODE)
@@ -282,24 +267,22 @@ class RealDisk:
         return release
 
     def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
-        """Run `work` on the named thread, in the order of submission."""
         worker = self._workers.get(thread)
         if worker is None:
             worker = self._workers[thread] = Worker(f"disk-{thread}")
         return worker.submit(work)
 
     def is_quick(self, thread: str) -> bool:
-        """Tell whether a thread is idle and its last pieces of work took under a millisecond."""
+        """Return whether a thread is idle and its recent operations took under a millisecond."""
         worker = self._workers.get(thread)
         return (
             worker is not None
             and not worker.unfinished
             and worker.quick_run >= self._quick_run
-            and FILES.is_whole  # else it may have to wait for a descriptor
+            and FILES.is_whole  # otherwise the work might block waiting for a descriptor
         )
 
     def here(self, thread: str, work: Callable[[], T]) -> T:
-        """Run a thread's work on the caller's thread."""
         worker, begin = self._workers[thread], time.monotonic()
         assert not worker.unfinished, "work would overtake what is queued"
         result = work()
@@ -307,7 +290,6 @@ class RealDisk:
         return result
 
     def append_here(self, thread: str, file: DiskFile, data: bytes) -> bool:
-        """Write and sync on the caller's thread if the named one is quick."""
         worker = self._workers.get(thread)
         if worker is None or worker.unfinished or worker.quick_run < self._quick_run:
             return False
@@ -318,7 +300,7 @@ class RealDisk:
         return True
 
     def close(self, timeout_seconds: float = 5.0) -> None:
-        """Let each thread finish its work and end; one that hangs is left behind."""
+        """Stop the disk threads after their queued work. A hung thread is abandoned."""
         for worker in self._workers.values():
             worker.stop(timeout_seconds)
         self._workers.clear()
@@ -333,16 +315,14 @@ class RealListener:
 
     @property
     def port(self) -> int:
-        """The port that was bound."""
         return self._port
 
     def close(self) -> None:
-        """Accept no more connections."""
         self._server.close()
 
 
 async def _listening(host: str, port: int, *, shared: bool) -> list[socket.socket]:
-    """Return sockets that listen at all addresses of a name."""
+    """Return listening sockets for all addresses that a host name resolves to."""
     found = await asyncio.get_running_loop().getaddrinfo(
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
@@ -358,9 +338,9 @@ async def _listening(host: str, port: int, *, shared: bool) -> list[socket.socke
 
 
 class RealNetwork:
-    """TCP, encrypted where the server has certificates.
+    """TCP, with TLS if the server has certificates.
 
-    Asyncio's and uvloop's transports set TCP_NODELAY themselves.
+    The transports of asyncio and uvloop set TCP_NODELAY themselves.
     """
 
     def __init__(self, tls: Tls | None = None, log: Logger | None = None) -> None:
@@ -370,9 +350,9 @@ class RealNetwork:
     async def listen(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
-        """Accept connections at one address (`0.0.0.0` and `::` for all of a family).
+        """Accept connections on one address (`0.0.0.0` or `::` for all of a family).
 
-        The name "localhost" means 127.0.0.1, so that port 0 gives one port.
+        "localhost" is treated as 127.0.0.1, so that port 0 yields a single port.
         """
         loop = asyncio.get_running_loop()
         host = "127.0.0.1" if host == "localhost" else host
@@ -397,7 +377,6 @@ class RealNetwork:
         *,
         silent_seconds: float = keepalive.SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
-        """Open a connection; OSError on failure."""
         loop = asyncio.get_running_loop()
         context = None if self._tls is None else self._tls.outgoing
         transport, protocol = await loop.create_connection(
@@ -408,14 +387,13 @@ class RealNetwork:
 
 
 class RealMemory:
-    """The heaps of glibc; a thread of their own looks after them when it is first asked to."""
+    """Trims the glibc heaps on a dedicated thread, which starts on first use."""
 
     def __init__(self) -> None:
         self._worker: Worker | None = None
         self._heaps: Glibc | None = None
 
     def give_back(self) -> Awaitable[int]:
-        """Give memory that was freed back to the system, if it is much; return the bytes."""
         if self._worker is None:
             self._worker = Worker("memory")
         return self._worker.submit(self._give_back)
@@ -429,7 +407,7 @@ class RealMemory:
 
 
 def _has_glibc() -> bool:
-    """Tell whether `psdb_world.heaps` works here."""
+    """Return whether `psdb_world.heaps` works on this platform."""
     try:
         return bool(os.confstr("CS_GNU_LIBC_VERSION")) and os.access("/proc/self/statm", os.R_OK)
     except (ValueError, OSError):
@@ -443,9 +421,10 @@ def real_world(
     durable: bool = True,
     tls: Tls | None = None,
 ) -> World:
-    """Return a world of real things; `seed` makes generated ids repeat, for tests only.
+    """Return a `World` backed by the operating system.
 
-    Without a log, lines are kept in memory. `durable` is as for `RealDisk`.
+    `seed` makes generated ids reproducible and is for tests only. Without `log`, lines are kept in
+    memory. `durable` is passed to `RealDisk`.
     """
     clock = RealClock()
     disk: Disk = RealDisk(durable=durable)
@@ -466,7 +445,7 @@ def real_world(
 
 
 class _Scripts:
-    """Makes the host of scripts when it is first asked for one."""
+    """Creates the JavaScript host on first use."""
 
     def __init__(self) -> None:
         self._host: ScriptHost | None = None

@@ -1,8 +1,8 @@
-"""A listening socket that takes encrypted connections, and plain ones where that is allowed.
+"""A listener that accepts TLS connections and, if allowed, plaintext ones on the same port.
 
-The first bytes tell which a client has opened, so both come in at one port. Until the handshake is
-over nobody but this module knows of a connection: it has little time, and when many are under way
-the oldest gives way.
+The first bytes show which kind a client has opened. A connection is not handed to the server until
+its handshake completes. Handshakes have a timeout, and if too many are in progress the oldest is
+dropped.
 """
 
 from __future__ import annotations
@@ -21,22 +21,21 @@ from psdb_world.tls import Tls
 HANDSHAKE_SECONDS_MAX: Final = 30.0
 HANDSHAKES_MAX: Final = 1000
 _HANDSHAKE: Final = b"\x16\x03"
-"""How an encrypted connection begins. A third byte follows that is not 0, which would be the length
-of a message of more than 64 KiB: longer than a first one may be."""
+"""The first bytes of a TLS handshake, which are followed by a nonzero byte.
+
+As a wire protocol length they would exceed 64 KiB, the limit for a connection's first message.
+"""
 _HANDSHAKE_BYTES: Final = 3
 _REST_SECONDS: Final = 0.01
 _SCARCE_SECONDS: Final = 1.0
 
 
 class TlsListener:
-    """Accepts connections at some sockets.
+    """Accepts connections on a set of listening sockets.
 
     Args:
-        sockets: They listen.
-        tls: The server's certificates.
-        factory: Makes the protocol of each connection.
-        log: Of connections.
-
+        tls: The server's TLS configuration.
+        factory: Creates the protocol for each connection.
     """
 
     def __init__(
@@ -56,12 +55,11 @@ class TlsListener:
 
     @property
     def port(self) -> int:
-        """The port that was bound."""
         number: int = self._sockets[0].getsockname()[1]
         return number
 
     def close(self) -> None:
-        """Accept no more connections."""
+        """Stop accepting connections and abort the pending handshakes."""
         for task in (*self._accepting, *self._greeting):
             task.cancel()
         for one in self._sockets:
@@ -86,7 +84,7 @@ class TlsListener:
         self._greeting.pop(task, None)
 
     async def _greet(self, client: socket.socket) -> None:
-        """Hand a connection over when it is known to be one."""
+        """Detect TLS, complete the handshake, and hand the connection to its protocol."""
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
                 first = await _first_bytes(client)
@@ -124,7 +122,7 @@ class TlsListener:
 
 
 async def _first_bytes(client: socket.socket) -> bytes:
-    """Wait for a connection's first bytes and leave them where they are."""
+    """Wait for a connection's first bytes and return them without consuming them."""
     while True:
         await _readable(client)
         first = client.recv(_HANDSHAKE_BYTES, socket.MSG_PEEK)

@@ -1,4 +1,4 @@
-"""Threads that run work in the order of submission, for an event loop that waits for it."""
+"""Worker threads that run blocking calls in submission order on behalf of an event loop."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from typing import Any, Final, TypeVar
 T = TypeVar("T")
 
 QUICK_SECONDS: Final = 0.001
-"""Work that takes longer than this belongs on a thread."""
+"""Work that takes longer than this is too slow to run on the event loop thread."""
 QUICK_RUN: Final = 8
-"""So many quick pieces of work in a row make a worker quick."""
+"""Consecutive fast operations after which a worker's work may run inline."""
 
 
 class Worker:
-    """One thread that runs work in order.
+    """A thread that runs work in order.
 
-    Results that are ready by the time the loop looks are handed over in one wake-up.
+    All results that are ready when the event loop wakes up are delivered together.
     """
 
     def __init__(self, name: str) -> None:
@@ -36,7 +36,7 @@ class Worker:
         self._thread.start()
 
     def submit(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Queue work; the future tells its result to the running loop."""
+        """Queue work; return a future on the running loop for its result."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         self.unfinished += 1
@@ -44,7 +44,7 @@ class Worker:
         return future
 
     def took(self, seconds: float) -> None:
-        """Count a piece of work; one that is a little late has mostly waited for a processor."""
+        """Record a duration. A slight overrun is penalized little: it is usually CPU contention."""
         if seconds >= QUICK_SECONDS:
             left = self.quick_run - int(seconds / QUICK_SECONDS) - 1
             self.quick_run = left if left >= QUICK_RUN else 0
@@ -52,7 +52,7 @@ class Worker:
             self.quick_run += 1
 
     def stop(self, timeout_seconds: float) -> None:
-        """Let the thread finish what is queued and end."""
+        """Stop the thread after its queued work."""
         self._queue.put(None)
         self._thread.join(timeout_seconds)
 
@@ -72,20 +72,21 @@ class Worker:
                 self._woken = True
                 try:
                     loop.call_soon_threadsafe(self._report)
-                except RuntimeError:  # the loop is closed: nobody waits any more
+                except RuntimeError:  # the loop is closed, so there are no waiters
                     self._woken = False
                     self._done.clear()
             del item, work, future, loop, result, failure
 
     def _report(self) -> None:
-        # Cleared first: what is appended from now on either is seen below or wakes us again.
+        # Clear the flag first: a result appended from now on is either seen below or triggers
+        # another wakeup.
         self._woken = False
         done = self._done
         while done:
             future, result, failure = done.popleft()
             self.unfinished -= 1
             if future.done():
-                continue  # cancelled meanwhile; the work was done all the same
+                continue  # canceled meanwhile; the work still ran
             if failure is None:
                 future.set_result(result)
             elif isinstance(failure, StopIteration):

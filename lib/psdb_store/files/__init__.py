@@ -1,1 +1,1 @@
-"""Files beside the log: data files, checkpoints, the manifest, snapshots."""
+"""Checkpointed data on disk: data files, the manifest, compaction and Raft snapshots."""

@@ -1,18 +1,18 @@
-"""Checkpoints: append what changed to the data files, then switch the manifest.
+"""Checkpoints: append the dirty records to the data files, then replace the manifest.
 
-1. Freeze, in one turn of the loop: the log's end, what is unsaved in each collection and of the
-   sessions, catalog. From here on writes go into fresh sets of what is unsaved.
-2. Append each collection's changes to its file, and the sessions' to theirs, `fdatasync`; new files
-   and folders are made durable in their folder.
-3. Rewrite files with too much garbage, or whose collection was renamed, into new ones.
-4. Wait until the frozen end of the log is committed.
-5. Replace the manifest: write aside, `fdatasync`, rename, fsync of the folder.
-6. Only now let the records that were saved leave memory (`cold`), and remove what the old manifest
-   named and the new one does not, and old log segments.
+1. In one event loop iteration, capture the end of the log, the catalog, and the dirty sets of the
+   collections and sessions. Later writes go to new dirty sets.
+2. Append the changes to each collection's data file and to the session file, and `fdatasync`. Fsync
+   the parent directories of new files and directories.
+3. Compact the files that have too much garbage or whose collection was renamed.
+4. Wait until the captured log position is committed.
+5. Replace the manifest: write a temporary file, `fdatasync`, rename, fsync the directory.
+6. Only now make the saved records evictable (see `record_cache`), and remove the files that the new
+   manifest no longer lists and the old log segments.
 
-Until 5 the old manifest and the bytes it names are untouched, so an interrupted checkpoint leaves
-the old state whole. Freezing costs nothing per record: an insert left its JSON in the set of
-unsaved records, an update the new version, both of which never change.
+The old manifest and the bytes it covers are untouched before step 5, so an interrupted checkpoint
+leaves the previous one intact. Step 1 has no cost per record, because a dirty set holds immutable
+values: the JSON of an insert, or the new version of an update.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class _Frozen:
 
 @dataclass(slots=True)
 class _Cut:
-    """The state a checkpoint saves."""
+    """The state that a checkpoint saves."""
 
     position: Position
     time: Timestamp
@@ -84,12 +84,11 @@ class _Cut:
 
 
 class Checkpointer:
-    """Runs one checkpoint at a time for an engine.
+    """Runs the checkpoints of an engine, one at a time.
 
     Attributes:
         position: Log position of the manifest on disk.
-        count: Checkpoints since the start.
-
+        count: Number of checkpoints since startup.
     """
 
     def __init__(
@@ -109,10 +108,10 @@ class Checkpointer:
         self._deferred: list[str] = []
 
     async def pin(self) -> tuple[bytes, Callable[[], None]]:
-        """Return the manifest's line; keep what it names until the returned function is called.
+        """Return the manifest line, and keep its files until the returned function is called.
 
-        It waits for no checkpoint: one may be waiting for a commit that needs the very member
-        for which this is. Nothing that the manifest names goes once the pin is counted.
+        This does not wait for a running checkpoint, which may itself be waiting for a commit that
+        needs the member that will receive the snapshot. No file is removed while a pin is held.
         """
         self._pins += 1
         path = f"{self._dbpath}/{NAME}"
@@ -127,9 +126,9 @@ class Checkpointer:
         self._pins -= 1
 
     async def run(self) -> None:
-        """Save the state at the log's end; return when the manifest is durable.
+        """Save the state as of the end of the log; return once the manifest is durable.
 
-        Raises MongoError when the disk failed, or the log's end will not be committed.
+        Raises MongoError if the disk fails or that log position will not be committed.
         """
         async with self._lock:
             self._check_not_abandoned()
@@ -150,10 +149,10 @@ class Checkpointer:
             await self._engine.log_reader.trim(self.position.index)
 
     async def abandon(self) -> None:
-        """Write no manifest any more; return when nothing of a checkpoint is under way.
+        """Prevent further manifest writes, and wait until any running checkpoint has stopped.
 
-        The store is closed as it is. A snapshot may replace it, whose files have the same folders:
-        a checkpoint that went on would write the old manifest over the new one.
+        Used when the engine closes without saving. A snapshot may then be installed in the same
+        directory, and a running checkpoint would overwrite its manifest with the old state.
         """
         self._abandoned = True
         state = self._engine.state
@@ -166,13 +165,13 @@ class Checkpointer:
             raise _abandoned()
 
     async def _catalog_committed(self) -> None:
-        """Wait until no catalog entry is appended but not in effect."""
+        """Wait until every appended catalog entry is committed, and therefore applied."""
         state = self._engine.state
         while state.catalog_index > state.versions.commit_index:
             await self._engine.committed(state.catalog_index)
 
     async def verify(self, c: Collection) -> None:
-        """Read a collection's file and compare it with what was written; 301 on damage."""
+        """Verify a collection's data file. Raises DataCorruptionDetected (301) if it is corrupt."""
         async with self._lock:
             if c.data is not None:
                 path = f"{self._dbpath}/{c.data.path}"
@@ -201,7 +200,7 @@ class Checkpointer:
         )  # fmt: skip
 
     async def _save(self, cut: _Cut) -> list[str]:
-        """Write files and manifest; return the paths that compaction replaced."""
+        """Write the data files and the manifest; return the paths that compaction replaced."""
         replaced: list[str] = []
         for frozen in cut.collections:
             if frozen.unsaved:
@@ -235,7 +234,10 @@ class Checkpointer:
         return replaced
 
     def _check_history(self, cut: _Cut) -> None:
-        """Raise 11602 when anything was undone since the freeze: its index may be another's now."""
+        """Raise InterruptedDueToReplStateChange (11602) after a rollback during the checkpoint.
+
+        The captured log index may then belong to a different entry.
+        """
         self._check_not_abandoned()
         if self._engine.state.undone != cut.undone:
             raise MongoError(
@@ -246,7 +248,7 @@ class Checkpointer:
     # -- appending -------------------------------------------------------------------------------
 
     async def _append(self, frozen: _Frozen) -> None:
-        """Append a collection's changes to its file and make them durable."""
+        """Append a collection's dirty records to its data file and make them durable."""
         data = frozen.c.data
         writer = FileWriter(self._engine, data, frozen.folder, self.take_number)
         if data is None:
@@ -263,13 +265,13 @@ class Checkpointer:
         frozen.c.data = data
 
     def take_number(self) -> int:
-        """Return the number of the next data file."""
+        """Allocate the number of a new data file."""
         number = self._next_file
         self._next_file += 1
         return number
 
     async def _compact(self, frozen: _Frozen) -> str | None:
-        """Rewrite a file that is mostly garbage or in another's folder; return the old path."""
+        """Rewrite a file that is mostly garbage or in the wrong directory; return its old path."""
         data = frozen.c.data
         rewrite, frozen.c.rewrite = frozen.c.rewrite, False
         if data is None:
@@ -287,13 +289,13 @@ class Checkpointer:
         writer.data.home.drop()
         old = data.path
         data.home.move(writer.data.path, offsets)
-        # The collection's own object, so that a drop in the meantime discards the new file.
+        # Update the object in place, so that a concurrent drop discards the new file.
         data.path, data.size = writer.data.path, writer.data.size
         data.lines, data.digest = writer.data.lines, writer.data.digest
         return old
 
     async def _settle_records(self, cut: _Cut) -> None:
-        """Let the records that were saved leave memory, unless they changed meanwhile."""
+        """Make the saved records evictable, except those modified since the checkpoint began."""
         countdown = self._options.slice_documents
         for frozen in cut.collections:
             c = frozen.c
@@ -313,10 +315,10 @@ class Checkpointer:
     # -- removing --------------------------------------------------------------------------------
 
     async def _remove(self, paths: list[str]) -> None:
-        """Remove files that no manifest names any more, and folders that became empty."""
+        """Remove files that the manifest no longer lists, and directories left empty."""
         self._deferred += paths
         if self._pins:
-            return  # somebody reads an older manifest's files; the next checkpoint sees to them
+            return  # a snapshot is being read; the next checkpoint removes them
         paths, self._deferred = self._deferred, []
         for path in paths:
             await self._disk.submit(THREAD, lambda path=path: self._remove_one(path))  # type: ignore[misc]
@@ -334,8 +336,9 @@ def _abandoned() -> MongoError:
 async def _append_slice(
     writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
 ) -> None:
-    """Add the lines of some unsaved records; small inserts, which have their JSON, at once."""
-    # What the old offsets of these lead to was superseded, so it is in memory.
+    """Write the lines of some dirty records. Small inserts are written as one batch."""
+    # Overwriting old offsets is safe: the versions they point to were superseded, so they are in
+    # memory.
     offsets = writer.data.home.offsets
     texts = [text for _, text in rows if type(text) is bytes]
     if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
@@ -353,7 +356,7 @@ async def _append_slice(
 
 
 def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
-    """Make the line for one unsaved record; b"" when it came and went since the last checkpoint."""
+    """Return the line for a dirty record; b"" if it was deleted before it was ever saved."""
     if unsaved is None:
         return gone_line(rid) if rid <= saved_rid else b""
     if type(unsaved) is bytes:
@@ -363,9 +366,9 @@ def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
 
 
 def _give_back(cut: _Cut, engine: Engine) -> None:
-    """After a failed checkpoint: what was frozen is unsaved again.
+    """Mark the captured records as dirty again after a failed checkpoint.
 
-    `saved_rid` stays where the freeze put it: some of its lines may stand in the file.
+    `saved_rid` is not restored, because some of their lines may already be in the file.
     """
     for frozen in cut.collections:
         c = frozen.c

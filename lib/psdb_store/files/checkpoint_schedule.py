@@ -1,4 +1,4 @@
-"""When a checkpoint begins by itself: after so much log, or after a time in which was written."""
+"""The schedule of background checkpoints, which are triggered by log growth or by a timer."""
 
 from __future__ import annotations
 
@@ -12,18 +12,17 @@ _UNSAVED_BYTES_MIN: Final = 4 * 1024 * 1024
 
 
 class CheckpointSchedule:
-    """Runs one checkpoint at a time in the background, between `begin` and `stop`.
+    """Runs background checkpoints, one at a time, between `begin` and `stop`.
 
     Attributes:
-        log_bytes: Log since the last checkpoint began; whoever adds to it calls `start` when it has
-            reached `log_bytes_max`.
-        log_bytes_max: A checkpoint begins then.
-
+        log_bytes: Bytes logged since the last checkpoint began. Code that increases it calls
+            `start` once it reaches `log_bytes_max`.
+        log_bytes_max: The amount of log that triggers a checkpoint.
     """
 
     def __init__(self, options: StoreOptions, log_bytes: int) -> None:
         self.log_bytes = log_bytes
-        # The records between two checkpoints stay in memory whatever the bound.
+        # Dirty records cannot be evicted, so a small cache needs frequent checkpoints.
         self.log_bytes_max = min(
             options.checkpoint_log_bytes, max(options.cache_bytes // 2, _UNSAVED_BYTES_MIN)
         )
@@ -33,12 +32,12 @@ class CheckpointSchedule:
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self, checkpoint: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run checkpoints from now on; `checkpoint` raises nothing."""
+        """Enable background checkpoints. `checkpoint` must not raise."""
         self._checkpoint = checkpoint
         self._arm()
 
     def start(self) -> None:
-        """Begin a checkpoint, unless one is running."""
+        """Start a checkpoint unless one is running."""
         if self._checkpoint is not None and self._running is None:
             self._running = asyncio.get_running_loop().create_task(self._run(self._checkpoint))
 
@@ -57,12 +56,12 @@ class CheckpointSchedule:
             self.start()
 
     def stop(self) -> None:
-        """Begin no further checkpoint."""
+        """Disable background checkpoints."""
         self._checkpoint = None
         if self._timer is not None:
             self._timer.cancel()
 
     async def finish(self) -> None:
-        """Wait for the checkpoint that is running."""
+        """Wait for the running checkpoint, if any."""
         if self._running is not None:
             await asyncio.gather(self._running, return_exceptions=True)

@@ -1,8 +1,8 @@
-"""Compaction: copy the lines that still count from one data file into a new one.
+"""Compaction: copy the live lines of a data file to a new file.
 
-The file is read twice in blocks: backwards, to find each record's last line (one dictionary entry
-per record and one byte per line, for the time it takes), then forwards, to copy those lines as they
-are. Nothing is decoded or encoded, and the records in memory are not looked at.
+The file is read twice, in blocks. A backward pass finds each record's last line, using one
+dictionary entry per record and one byte per line. A forward pass copies those lines verbatim. No
+document is decoded or encoded, and the records in memory are not used.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 
 async def copy_live(engine: Engine, data: DataFile, writer: FileWriter) -> Offsets:
-    """Copy every record's last line, deletions left out, in the order of the file.
+    """Copy the last line of every record that is not deleted, in file order.
 
-    Returns where the lines begin in the new file.
+    Returns the offsets of the lines in the new file.
     """
     offsets = Offsets()
     disk, block_bytes = engine.world.disk, engine.options.block_bytes
@@ -40,7 +40,7 @@ async def copy_live(engine: Engine, data: DataFile, writer: FileWriter) -> Offse
 
 
 async def _live_flags(disk: Any, path: str, size: int, block_bytes: int) -> bytearray:
-    """Tell for each line, the last line first, whether it is a record's last word."""
+    """Return one flag per line, last line first, that is set if the line is live."""
     seen: dict[int, None] = {}
     flags = bytearray()
     async for block in _blocks_back(disk, path, size, block_bytes):
@@ -53,7 +53,7 @@ async def _live_flags(disk: Any, path: str, size: int, block_bytes: int) -> byte
 
 
 async def _blocks_back(disk: Any, path: str, size: int, block_bytes: int) -> Any:
-    """Yield the first `size` bytes in pieces of whole lines, the last piece first."""
+    """Yield the first `size` bytes in blocks of whole lines, last block first."""
     file = await disk.submit(THREAD, lambda: disk.open(path))
     try:
         end, rest = size, b""

@@ -1,12 +1,14 @@
-"""Data files `data/<db>/<collection>/<number>.jsonl`: append-only lines of records.
+"""The format of data files, `data/<db>/<collection>/<number>.jsonl`.
+
+A data file is append-only and has three kinds of lines:
 
 - the header, first: `{"c":…,"psdb":"data","format":1,"ns":…,"uuid":…}`;
-- a record: `{"c":…,"rid":7,"o":{document}}`; a later line for the same number replaces it;
+- a record: `{"c":…,"rid":7,"o":{document}}`; a later line with the same record id replaces it;
 - a deletion: `{"c":…,"gone":7}`.
 
-The manifest says how many bytes count and their digest; what follows them is the rest of a
-checkpoint that was not finished, and is cut. The digest is one BLAKE2b over the whole file,
-continued by each checkpoint (loading reads every byte, so the state is always at hand).
+The manifest stores the file's valid length and digest. Bytes beyond that length come from an
+interrupted checkpoint and are truncated. The digest is one BLAKE2b hash of the whole file, which
+each checkpoint extends; loading reads every byte, so the hash state is always available.
 """
 
 from __future__ import annotations
@@ -38,7 +40,6 @@ _GONE_AT: Final = PREFIX_BYTES + len('"gone":')
 
 
 def new_digest() -> blake2b:
-    """Begin the digest of a file."""
     return blake2b(digest_size=16)
 
 
@@ -48,11 +49,10 @@ class DataFile:
 
     Attributes:
         path: Relative to the dbpath.
-        home: Who of its records is in memory.
-        size: Bytes that count.
-        lines: Record and deletion lines in them.
-        digest: BLAKE2b state over them.
-
+        home: Tracks which of the file's records are in memory.
+        size: The valid length in bytes.
+        lines: Number of record and deletion lines within that length.
+        digest: The BLAKE2b state of those bytes.
     """
 
     path: str
@@ -62,30 +62,27 @@ class DataFile:
     digest: Any = field(default_factory=new_digest)
 
     def extend(self, data: bytes, lines: int) -> None:
-        """Count bytes that were appended."""
+        """Account for appended bytes."""
         self.digest.update(data)
         self.size += len(data)
         self.lines += lines
 
 
 def header_line(ns: str, uuid: bytes) -> bytes:
-    """Make a data file's first line."""
     fields = {"psdb": "data", "format": FORMAT, "ns": ns, "uuid": uuid.hex()}
     return seal(orjson.dumps(fields)[1:])
 
 
 def record_line(rid: int, json: bytes) -> bytes:
-    """Make a record's line from its document's JSON."""
     return seal(b'"rid":%d,"o":%b}' % (rid, json))
 
 
 def gone_line(rid: int) -> bytes:
-    """Make the line that says a record was deleted."""
     return seal(b'"gone":%d}' % rid)
 
 
 def line_rid(line: bytes) -> tuple[int, bool]:
-    """Return the record number of a sound line and whether it is a deletion; (0, False) else."""
+    """Return a valid line's record id and whether it is a deletion; (0, False) for a header."""
     if line.startswith(b'"rid":', PREFIX_BYTES):
         return int(line[_RID_AT : line.index(b",", _RID_AT)]), False
     if line.startswith(b'"gone":', PREFIX_BYTES):
@@ -94,7 +91,7 @@ def line_rid(line: bytes) -> tuple[int, bool]:
 
 
 async def blocks(disk: Disk, path: str, size: int, block_bytes: int) -> AsyncIterator[bytes]:
-    """Yield the first `size` bytes of a file in pieces that end with whole lines."""
+    """Yield the first `size` bytes of a file in blocks of whole lines."""
     file = await disk.submit(THREAD, lambda: disk.open(path))
     try:
         offset, rest = 0, b""
@@ -123,7 +120,7 @@ def _reader(file: DiskFile, offset: int, size: int) -> Callable[[], bytes]:
 
 
 def cut_rest(disk: Disk, path: str, size: int) -> None:
-    """Cut what a checkpoint that was not finished left behind the bytes that count."""
+    """Truncate the bytes that an interrupted checkpoint left beyond the valid length."""
     file = disk.open(path)
     try:
         if file.size() > size:
@@ -133,15 +130,15 @@ def cut_rest(disk: Disk, path: str, size: int) -> None:
 
 
 def check_exists(disk: Disk, path: str) -> None:
-    """Refuse a manifest whose file is not there."""
+    """Raise StorageDamagedError if a file listed in the manifest is missing."""
     if not disk.exists(path):
         raise StorageDamagedError(path, 0, "the file is missing, the manifest names it")
 
 
 async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int) -> blake2b:
-    """Check a file's first bytes against the manifest and return the digest's state.
+    """Verify a file's valid bytes against its manifest entry and return the digest state.
 
-    Raises StorageDamagedError, naming the line where one line is to blame.
+    Raises StorageDamagedError, with a line number if a single line is corrupt.
     """
     check_exists(disk, path)
     digest = new_digest()
@@ -164,7 +161,7 @@ async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int)
 
 
 def check_header(path: str, line: bytes, kind: str = "data") -> None:
-    """Refuse a file of another kind or a newer format."""
+    """Raise if the header shows a different kind of file or a newer format."""
     header: dict[str, Any] = orjson.loads(line)
     if header.get("psdb") != kind:
         raise StorageDamagedError(path, 1, f"this is not a {kind} file")
@@ -173,13 +170,13 @@ def check_header(path: str, line: bytes, kind: str = "data") -> None:
 
 
 def parse_block(block: bytes) -> list[dict[str, Any]]:
-    """Parse a block of whole lines at once."""
+    """Parse a block of whole lines in one call."""
     parsed: list[dict[str, Any]] = orjson.loads(b"[%b]" % block[:-1].replace(b"\n", b","))
     return parsed
 
 
 class Line(msgspec.Struct, gc=False):
-    """A record's line, or a deletion's, parsed."""
+    """A parsed record or deletion line."""
 
     rid: int = 0
     o: Any = None
@@ -191,7 +188,7 @@ class _Identified(msgspec.Struct, frozen=True, gc=False):
 
 
 class IdLine(msgspec.Struct, gc=False):
-    """A line of which only the number and the `_id` are read; a deletion's has neither."""
+    """A line parsed only for its record id and `_id`. A deletion has neither."""
 
     rid: int = 0
     o: _Identified = _Identified()
@@ -202,8 +199,8 @@ parse_ids: Final = msgspec.json.Decoder(IdLine).decode_lines
 
 
 def line_parser(names: list[str] | None) -> Callable[[bytes], list[Line]]:
-    """Return what parses a block; of documents it may leave out all but `_id` and these fields."""
-    # msgspec refuses names with escapes, and passes over fields whose names are not ASCII.
+    """Return a block parser that may skip document fields other than `_id` and `names`."""
+    # msgspec rejects names that need escaping and skips fields with non-ASCII names.
     if names is None or not all(name.isascii() and name.isidentifier() for name in names):
         return parse_lines
     fields = dict.fromkeys(["_id", EXACT, *names], Any)

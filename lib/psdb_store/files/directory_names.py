@@ -1,10 +1,12 @@
-"""Folder names for databases and collections: every legal name gets a safe one.
+"""Escaping of database and collection names into portable directory names.
 
-Small letters, digits, `_`, `-` and inner dots stand for themselves; every other byte of the
-UTF-8 name is written `%xx` (capitals too: file systems that ignore case must not join `a` and
-`A`). Names that Windows reserves get their first letter escaped. A result above 120 bytes is
-cut at 80 and ends in `%~` and a hash of the whole name; `%~` is never made by escaping, and alone
-it stands for the empty name, which no database may have and some have from earlier versions.
+Lowercase letters, digits, `_`, `-` and interior dots are kept. Every other UTF-8 byte is written as
+`%xx`, including uppercase letters, so that `a` and `A` differ on case-insensitive file systems.
+Names reserved on Windows have their first letter escaped.
+
+A result longer than 120 bytes is truncated to 80, followed by `%~` and a hash of the full name.
+Escaping never produces `%~`. On its own it encodes the empty database name, which is invalid but
+was accepted by earlier versions.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ _KEPT_BYTES: Final = 80
 
 
 def folder_name(name: str) -> str:
-    """Return the file name that stands for a database's or collection's name."""
+    """Return the directory name for a database or collection name."""
     if not name:
         return "%~"
     raw = name.encode("utf-8", "surrogatepass")

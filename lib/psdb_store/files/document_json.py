@@ -1,4 +1,8 @@
-"""From a document's parsed JSON, as lines of log and data files hold it, back to its BSON."""
+"""Conversion of the JSON documents in log and data files back to BSON.
+
+A document is *plain* if ordinary Extended JSON reproduces its BSON byte for byte. Other documents
+are stored in the *exact* form, which is marked by a `$psdbExact` field.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +19,13 @@ from psdb_base.values import Document
 
 
 def read_document(value: dict[str, Any], forms: int = -1) -> tuple[bytes, Document, bool]:
-    """Return BSON, document and plainness of a document's JSON value.
+    """Return the BSON, the decoded document, and whether the document is plain.
 
     Args:
-        value: The parsed JSON; taken over.
-        forms: How often `{"$` stands in its text, negative when that was not counted. Without any,
-            the parsed JSON is the document: quotes within strings are escaped, so none is missed.
-
+        value: The parsed JSON. It may be modified.
+        forms: The number of times `{"$` occurs in the JSON text; negative if unknown. With none,
+            the parsed JSON is already the document. Quotes inside strings are escaped, so the count
+            is reliable.
     """
     if forms and EXACT in value:
         raw = raw_from_line(value)
@@ -31,7 +35,7 @@ def read_document(value: dict[str, Any], forms: int = -1) -> tuple[bytes, Docume
 
 
 def read_plain(value: dict[str, Any], forms: int = -1) -> Document:
-    """Return the document of a JSON value that has not the exact form; arguments as above."""
+    """Return the document for a plain JSON value. Arguments are as for `read_document`."""
     if forms == 0:
         return value
     if forms == 1:
@@ -43,10 +47,13 @@ def read_plain(value: dict[str, Any], forms: int = -1) -> Document:
 
 
 def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[bytes]] | None:
-    """Return the documents of JSON values, taken over, and their text; None if one is exact."""
+    """Return the documents and their JSON text, or None if any is not plain.
+
+    `values` may be modified.
+    """
     try:
         text = joined_lines(values)
-    except orjson.JSONEncodeError:  # at the limit of its depth
+    except orjson.JSONEncodeError:  # nested too deeply for orjson
         return None
     lines = text.split(BETWEEN_LINES)
     if b'{"$' not in text:
@@ -57,7 +64,7 @@ def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[b
 
 
 def id_keys(ids: list[Any], collation: order.Collation | None, *, has_forms: bool) -> list[bytes]:
-    """Return the keys of the `_id`s of plain documents, given as JSON values."""
+    """Return the index keys for the `_id` values of plain documents, given as parsed JSON."""
     if not has_forms or dict not in set(map(type, ids)):
         return order.keys(ids, collation)
     return [

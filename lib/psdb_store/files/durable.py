@@ -1,4 +1,4 @@
-"""Small files replaced whole, and folders made durable."""
+"""Durable file operations: atomic replacement, directory creation, one-line metadata files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from psdb_world.ports import Disk
 
 
 def make_durable_dirs(disk: Disk, path: str) -> None:
-    """Create a folder and its parents, each durable in the one above it."""
+    """Create a directory and its missing parents, and fsync the parent of each."""
     made: list[str] = []
     while path and not disk.exists(path):
         made.append(path)
@@ -25,7 +25,7 @@ def make_durable_dirs(disk: Disk, path: str) -> None:
 
 
 def replace_file(disk: Disk, path: str, data: bytes) -> None:
-    """Replace a file's content atomically and durably: write aside, fsync, rename, fsync folder."""
+    """Replace a file atomically: write a temporary file, fsync, rename, fsync the directory."""
     aside = f"{path}.tmp"
     file = disk.open(aside)
     try:
@@ -39,9 +39,9 @@ def replace_file(disk: Disk, path: str, data: bytes) -> None:
 
 
 def read_sealed(disk: Disk, path: str, kind: str, known_format: int) -> dict[str, Any] | None:
-    """Read a file of one sealed line; None when there is no such file.
+    """Read a file that consists of one checksummed line; return None if it does not exist.
 
-    Raises StorageDamagedError when the line is not whole, 12 for a newer format.
+    Raises StorageDamagedError if it is corrupt, or UnsupportedFormat (12) for a newer format.
     """
     if not disk.exists(path):
         return None
@@ -53,10 +53,7 @@ def read_sealed(disk: Disk, path: str, kind: str, known_format: int) -> dict[str
 
 
 def parse_sealed(path: str, line: bytes, kind: str, known_format: int) -> dict[str, Any]:
-    """Read such a line (without newline) from wherever it came.
-
-    Raises as `read_sealed`.
-    """
+    """Parse the line of such a file, given without its newline. Raises like `read_sealed`."""
     if not is_sound(line):
         raise StorageDamagedError(path, 1, "the file is damaged (checksum)")
     content: dict[str, Any] = orjson.loads(line)
@@ -68,5 +65,5 @@ def parse_sealed(path: str, line: bytes, kind: str, known_format: int) -> dict[s
 
 
 def sealed(kind: str, format_: int, fields: dict[str, Any]) -> bytes:
-    """Make the one line of such a file."""
+    """Return the checksummed line of a metadata file."""
     return seal(orjson.dumps({"psdb": kind, "format": format_, **fields})[1:])

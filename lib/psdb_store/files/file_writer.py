@@ -1,4 +1,4 @@
-"""Writing data files: lines appended in pieces on the checkpoint thread, durable at the end."""
+"""Buffered writing of data files on the checkpoint thread, and removal of obsolete files."""
 
 from __future__ import annotations
 
@@ -20,14 +20,12 @@ _ASIDE: Final = (f"{MANIFEST_NAME}.tmp", f"{MEMBER_NAME}.tmp")
 
 
 class FileWriter:
-    """Appends lines to a data file in pieces on the checkpoint thread.
+    """Appends lines to a data file, buffered, on the checkpoint thread.
 
     Args:
-        engine: The store.
-        data: The file to go on with; None makes a new one in `folder`.
+        data: The file to append to; None creates a new one in `folder`.
         folder: Relative to the dbpath.
-        take_number: Gives the new file's number.
-
+        take_number: Allocates the number of a new file.
     """
 
     def __init__(
@@ -48,11 +46,11 @@ class FileWriter:
 
     @property
     def position(self) -> int:
-        """Where the next line will begin."""
+        """The offset at which the next line will start."""
         return self.data.size + self._bytes
 
     async def add(self, line: bytes, lines: int) -> None:
-        """Add a line (or several joined ones); write when enough came together."""
+        """Buffer `line`, which holds `lines` records, and flush the buffer if it is full."""
         self._pieces.append(line)
         self._bytes += len(line)
         self._lines += lines
@@ -75,7 +73,7 @@ class FileWriter:
         self._file.write(data)
 
     async def finish(self) -> None:
-        """Write the rest, make all durable, close."""
+        """Flush the buffer, make the file durable and close it."""
         if self._pieces:
             await self._write()
         if self._file is None:
@@ -86,7 +84,8 @@ class FileWriter:
         self._file.fdatasync()
         self._file.close()
         if self._fresh:
-            # Every folder above, new or not: a process that was killed may have made it.
+            # Sync existing ancestors too: a process that was killed may have created them without
+            # syncing.
             folder = posixpath.dirname(self._path)
             while folder != posixpath.dirname(self._dbpath):
                 self._disk.fsync_dir(folder)
@@ -94,7 +93,7 @@ class FileWriter:
 
 
 def file_fields(data: DataFile) -> dict[str, Any]:
-    """Return a file's part of the manifest."""
+    """Return a file's manifest entry."""
     return {
         "path": data.path,
         "bytes": data.size,
@@ -104,7 +103,7 @@ def file_fields(data: DataFile) -> dict[str, Any]:
 
 
 def remove_file_and_folders(disk: Disk, dbpath: str, path: str) -> None:
-    """Remove a data file and the folders that it leaves empty, but not those at the top."""
+    """Remove a data file and any directories left empty, except the top-level ones."""
     disk.remove(f"{dbpath}/{path}")
     folder = posixpath.dirname(path)
     while "/" in folder and not disk.list(f"{dbpath}/{folder}"):
@@ -113,13 +112,10 @@ def remove_file_and_folders(disk: Disk, dbpath: str, path: str) -> None:
 
 
 def remove_orphans(disk: Disk, dbpath: str, named: list[dict[str, Any]]) -> None:
-    """Remove what unfinished checkpoints left: files aside, and those the manifest does not name.
+    """Remove the leftovers of interrupted checkpoints: temporary files and unlisted data files.
 
     Args:
-        disk: The port.
-        dbpath: The store's folder.
-        named: The files of the manifest.
-
+        named: The manifest's file entries.
     """
     for name in disk.list(dbpath):
         if name in _ASIDE:
@@ -131,7 +127,7 @@ def remove_orphans(disk: Disk, dbpath: str, named: list[dict[str, Any]]) -> None
 
 
 def _paths(disk: Disk, dbpath: str, folder: str, depth: int) -> list[str]:
-    """Return the paths below a folder, so many folders further down."""
+    """Return the paths that are `depth` directory levels below a directory."""
     paths = [f"{folder}/{name}" for name in disk.list(f"{dbpath}/{folder}")]
     if not depth:
         return paths

@@ -1,11 +1,12 @@
-"""Loading a data file: from its lines to records, `_id` table and index entries, in one pass.
+"""Loading of data files at startup: one pass builds the records, `_id` table and indexes.
 
-A small collection's records are resident at once. Those of a large one are cold, and `unmade`: of
-them only the `_id` and what indexes need is read; the engine warms them up when it serves already.
+A small collection is loaded into memory in full. For a large one only `_id` and the indexed fields
+are parsed; its records start evicted (see `lazy_record_map`) and are read in the background once
+the engine is serving.
 
-A line that a later one replaces counts until that one is met; what
-it put into indexes is taken out at the end. A record that is gone may come again under its number:
-a checkpoint saved it, a step-down undid it, and it was committed after all.
+A line is treated as live until a later line replaces it, and its index entries are removed at the
+end. A deleted record can reappear with the same record id: a checkpoint saved it, a step-down
+rolled it back, and a later leader committed it after all.
 """
 
 from __future__ import annotations
@@ -51,15 +52,15 @@ _WARM_PAUSE_SECONDS: Final = 0.001
 _WORTH_TELLING_DOCUMENTS: Final = 100_000
 _PROGRESS_SECONDS: Final = 1.0
 _BITE_BYTES: Final = 32 * 1024
-"""Lines are parsed so many at a time that what is made of them stays in the processor's cache."""
+"""Bytes parsed at a time, small enough for the resulting objects to stay in the CPU cache."""
 
 
 async def open_data_file(
     disk: Disk, cold: RecordCache, entry: dict[str, Any], options: StoreOptions
 ) -> DataFile:
-    """Check a file that the manifest names, and cut what an unfinished checkpoint left behind it.
+    """Verify a file listed in the manifest and truncate it to its valid length.
 
-    Raises StorageDamagedError.
+    Raises StorageDamagedError if it is corrupt.
     """
     path = cold.full_path(entry["path"])
     digest = await verify(disk, path, entry, options.block_bytes)
@@ -69,7 +70,7 @@ async def open_data_file(
 
 
 class _Progress:
-    """How far a start is with the documents of all collections."""
+    """Reports how many documents, over all collections, have been loaded."""
 
     def __init__(self, world: World, options: StoreOptions, total: int) -> None:
         self._log, self._clock = world.log.bind(component="RECOVERY"), world.clock
@@ -78,7 +79,7 @@ class _Progress:
         self.finished = 0
 
     def reach(self, ns: str, count: int) -> None:
-        """Tell how many of one collection are read."""
+        """Report that `count` documents of the current collection are loaded."""
         done, now = min(self.finished + count, self._total), self._clock.monotonic()
         if self._watcher is not None:
             self._watcher(done, self._total)
@@ -95,16 +96,11 @@ async def load_collections(
     options: StoreOptions,
     at: int,
 ) -> None:
-    """Make the collections that a manifest names, and read their files.
+    """Create the collections listed in the manifest and load their data files.
 
     Args:
-        world: The ports.
-        cold: Bounds what is resident.
-        catalog: Where they are entered.
-        rows: The manifest's part about them.
-        options: Sizes.
-        at: As for `load_collection`.
-
+        rows: The manifest's collection entries.
+        at: See `load_collection`.
     """
     log, wall_ms = world.log.bind(component="RECOVERY"), world.clock.now_ms()
     progress = _Progress(world, options, sum(row["count"] for row in rows if row["files"]))
@@ -139,18 +135,14 @@ async def load_collection(
     at: int,
     progress: _Progress,
 ) -> None:
-    """Read a collection's data file into its records, and fill its indexes.
+    """Load a collection's records from its data file and build its indexes.
 
     Args:
-        world: The ports.
-        cold: Bounds what is resident.
-        c: The empty collection, with its indexes.
-        fields: Its part of the manifest, with one file.
-        options: Block size.
-        at: Cluster time of the manifest, as a number: the version of every record.
-        progress: Is told how far it is.
+        c: The empty collection, with its indexes attached.
+        fields: Its manifest entry, which lists one file.
+        at: The manifest's cluster time as an integer. It becomes every record's timestamp.
 
-    Raises StorageDamagedError.
+    Raises StorageDamagedError if the file is corrupt.
     """
     disk, entry = world.disk, fields["files"][0]
     path = cold.full_path(entry["path"])
@@ -163,14 +155,14 @@ async def load_collection(
     building = collector.building if options.set_apart else nullcontext
     try:
         async for block in blocks(disk, path, c.data.size, options.block_bytes):
-            hashed = disk.submit(THREAD, partial(c.data.digest.update, block))  # on another core
+            hashed = disk.submit(THREAD, partial(c.data.digest.update, block))  # in parallel
             with building():
                 loader.take(path, block)
             progress.reach(c.ns, min(len(loader.rids), fields["count"]))
             await hashed
         _check_digest(path, c.data, entry)
     except Exception:
-        await verify(disk, path, entry, options.block_bytes)  # it names a line that is damaged
+        await verify(disk, path, entry, options.block_bytes)  # raises with the corrupt line
         raise
     await disk.submit(THREAD, lambda: cut_rest(disk, path, entry["bytes"]))
     with building():
@@ -185,7 +177,7 @@ def _check_digest(path: str, data: DataFile, entry: dict[str, Any]) -> None:
 
 
 async def warm_up(world: World, cold: RecordCache, catalog: Catalog, slice_documents: int) -> None:
-    """Read in the records of large collections while there is room for them."""
+    """Read the records of large collections into memory while the cache has free space."""
     try:
         for c in catalog.all():
             after: int | None = None
@@ -201,17 +193,16 @@ async def warm_up(world: World, cold: RecordCache, catalog: Catalog, slice_docum
 
 
 class _Loader:
-    """The state of one load.
+    """Loads one data file.
 
     Attributes:
-        rids: The number in each line so far.
-
+        rids: The record id of each line read so far.
     """
 
     def __init__(self, c: Collection, home: CachedFile, at: int, *, lazy: bool) -> None:
         self.rids: list[int] = []
-        self._id_keys: list[bytes] = []  # of each line, empty for a deletion
-        self._ascends = True  # no line has replaced or deleted another: `c.ids` is up to date
+        self._id_keys: list[bytes] = []  # one per line; empty for a deletion
+        self._ascends = True  # no line has replaced or deleted another, so `c.ids` is current
         self._c = c
         self._home = home
         self._at = at
@@ -228,7 +219,7 @@ class _Loader:
         self._parse = line_parser(names if lazy and None not in needed else None)
 
     def take(self, path: str, block: bytes) -> None:
-        """Take in a block of whole lines."""
+        """Load a block of whole lines."""
         pieces = BytesIO(block)
         if not self._offset:
             header = pieces.readline()
@@ -247,7 +238,11 @@ class _Loader:
         self._enter()
 
     def _all_at_once(self, block: bytes, offsets: list[int]) -> bool:
-        """Take in cold records; False where a line is a deletion, exact, or changes an index."""
+        """Load a batch of lines as evicted records.
+
+        Returns False, without loading any, if a line is a deletion, is in the exact form, or
+        replaces an indexed record.
+        """
         has_forms = b"$" in block
         if self._c.is_timeseries or (has_forms and EXACT.encode() in block):
             return False
@@ -267,11 +262,11 @@ class _Loader:
         return True
 
     def _go_on(self, rids: list[int]) -> bool:
-        """Tell whether these numbers ascend, and all before them have."""
+        """Return whether these record ids, and all earlier ones, are in ascending order."""
         return self._ascends and all(map(lt, [*(self.rids[-1:] or [0]), *rids], rids))
 
     def _note(self, rids: list[int], keys: list[bytes], *, ascends: bool) -> None:
-        """Keep numbers and keys of lines; they go into their table while they are in the cache."""
+        """Store record ids and `_id` keys, filling `c.ids` while they are in the CPU cache."""
         self._ascends = ascends
         if ascends:
             self._c.ids.update(zip(keys, rids, strict=True))
@@ -285,7 +280,6 @@ class _Loader:
         return len(set(rids)) == len(rids) and not any(map(self._home.offsets.has, rids))
 
     def _one(self, line: bytes, parsed: Line, offset: int) -> None:
-        """Take in one line."""
         rid, value = parsed.rid, parsed.o
         if not rid:
             self._gone(parsed.gone)
@@ -308,7 +302,7 @@ class _Loader:
         self._home.offsets.put(rid, offset)
 
     def _enter(self) -> None:
-        """Compute the index entries of documents met for the first time."""
+        """Compute the index entries of the documents whose record ids were new."""
         fresh = self._fresh
         for at, index in enumerate(self._indexes if fresh else ()):
             into, make = self._entries[at], index.key_maker
@@ -329,7 +323,7 @@ class _Loader:
         fresh.clear()
 
     def _enter_again(self, rid: int, doc: Document) -> None:
-        """Compute the entries of a document whose number was met before: they go in at the end."""
+        """Compute the index entries of a replacement line. `finish` adds them."""
         self._unfit.pop(rid, None)
         tail = rid.to_bytes(8, "big")
         again = self._again[rid] = [[] for _ in self._indexes]
@@ -350,7 +344,7 @@ class _Loader:
             self._again[rid] = [[] for _ in self._indexes]
 
     def finish(self, data_size_bytes: int) -> None:
-        """Give the collection its records and indexes; the size is known of a lazy load only."""
+        """Install the records and index entries. Only a lazy load uses `data_size_bytes`."""
         if self._unfit:
             raise next(iter(self._unfit.values()))
         rids = self.rids if self._ascends else self._live()
@@ -367,7 +361,7 @@ class _Loader:
             index.fill(self._final(self._entries[number], number))
 
     def _live(self) -> list[int]:
-        """Make the `_id` table of each record's last line; return the numbers in order."""
+        """Rebuild the `_id` table from each record's last line; return the sorted live ids."""
         keys = dict(zip(self.rids, self._id_keys, strict=True))
         ids = self._c.ids
         ids.clear()
@@ -376,7 +370,7 @@ class _Loader:
         return sorted(compress(keys, keys.values()))
 
     def _final(self, entries: list[bytes], number: int) -> list[bytes]:
-        """Exchange the entries of replaced lines for those of the last ones."""
+        """Substitute the index entries of each record's last line for those of earlier lines."""
         if not self._again:
             return entries
         tails = {rid.to_bytes(8, "big"): None for rid in self._again}

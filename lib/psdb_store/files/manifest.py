@@ -1,25 +1,25 @@
-"""The manifest: which files hold the state at which log index. Replaced atomically.
+"""The manifest: the list of files that make up the last checkpoint, and its log position.
 
-`manifest.json` is one line:
+`manifest.json` is a single line and is replaced atomically:
 
 | field | meaning |
 |---|---|
-| `psdb`, `format` | "manifest", 3; 2 while the log's entries are of format 1 |
-| `entries` | format of the log's last entry; absent in format 2 |
-| `index`, `term`, `hash` | the log position whose state the files hold |
+| `psdb`, `format` | "manifest", 3; 2 while the log entries are in format 1 |
+| `entries` | format of the last log entry; absent in format 2 |
+| `index`, `term`, `hash` | log position of the checkpoint |
 | `time` | cluster time of that entry, `{"$timestamp":{"t","i"}}` |
 | `nextFile` | number of the next data file |
-| `membership` | the replica set's configuration at that index (null for a group of one) |
-| `membershipIndex` | index of the entry that brought it; absent without one, and in older files |
-| `terms` | `[first index, term]` of each run of log entries of one term up to `index` |
+| `membership` | replica set configuration at that index (null for a standalone member) |
+| `membershipIndex` | index of the configuration's entry; absent without one, and in older files |
+| `terms` | `[first index, term]` for each term in the log up to `index` |
 | `prepared` | list of prepared transactions: `lsid`, `txnNumber`, `time`, `effects`, `decided` |
 | `collections` | list: `ns`, `uuid`, `options`, `indexes`, `nextRid`, `count`, `dataSize`, `files`|
 | `files` | list (of one): `path`, `bytes`, `lines`, `digest` |
-| `sessions` | list (of one, or none yet) as `files`: the file of retryable writes |
+| `sessions` | like `files`, possibly empty: the file of retryable-write records |
 
-Format 1 had the sessions' own lines in `sessions`; 1 and 2 are still read, and 2 is written for as
-long as a member of the set may not know another. Options and index
-specifications are Extended JSON as documents are.
+Format 1 stored the session records inline in `sessions`. Formats 1 and 2 are still read, and format
+2 is written as long as a member of the replica set may not support format 3. Options and index
+specifications are Extended JSON, like documents.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ NAME: Final = "manifest.json"
 
 
 def empty() -> dict[str, Any]:
-    """Return what a missing manifest stands for."""
+    """Return the manifest of a data directory that has no checkpoint yet."""
     return {
         "index": START.index, "term": START.term, "hash": START.hash, "nextFile": 1,
         "time": {"$timestamp": {"t": 0, "i": 0}},
@@ -53,15 +53,15 @@ def empty() -> dict[str, Any]:
 
 
 def read_manifest(disk: Disk, dbpath: str) -> dict[str, Any]:
-    """Read the manifest; damage and newer formats raise."""
+    """Read the manifest. Raises if it is corrupt or in a newer format."""
     manifest = read_sealed(disk, f"{dbpath}/{NAME}", "manifest", FORMAT)
     return empty() if manifest is None else with_plain_paths(manifest)
 
 
 def with_plain_paths(manifest: dict[str, Any]) -> dict[str, Any]:
-    """Write the paths of a manifest as folders list them.
+    """Normalize a manifest's paths so that they match directory listings.
 
-    Databases without a name, which earlier versions made, had their files in `data//collection`.
+    Earlier versions allowed an empty database name, which gave paths like `data//collection`.
     """
     for file in files_of(manifest):
         file["path"] = posixpath.normpath(file["path"])
@@ -69,14 +69,13 @@ def with_plain_paths(manifest: dict[str, Any]) -> dict[str, Any]:
 
 
 def position_of(manifest: dict[str, Any]) -> Position:
-    """Return the log position of a manifest."""
     return Position(manifest["index"], manifest["term"], manifest["hash"])
 
 
 def membership_of(manifest: dict[str, Any]) -> tuple[int, Document] | None:
-    """Return the replica set's configuration in a manifest, and the index of its entry.
+    """Return the log index and document of a manifest's replica set configuration, if any.
 
-    An older manifest does not name that index; its own is the nearest that is known.
+    Older manifests lack that index, so the manifest's own index is used instead.
     """
     value = manifest["membership"]
     if value is None:
@@ -85,23 +84,23 @@ def membership_of(manifest: dict[str, Any]) -> tuple[int, Document] | None:
 
 
 def entries_of(manifest: dict[str, Any]) -> int:
-    """Return the format of the last entry before a manifest's end."""
+    """Return the format of the last log entry that the checkpoint covers."""
     return int(manifest.get("entries", 1))
 
 
 def document_fragment(doc: Document) -> orjson.Fragment:
-    """Return a document's JSON for embedding."""
+    """Return a document as a JSON fragment that can be embedded in the manifest."""
     return orjson.Fragment(document_line(encode(doc), doc))
 
 
 def files_of(manifest: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return path, bytes and digest of every file that a manifest names."""
+    """Return the entries (path, length, digest) of all files that a manifest lists."""
     files = [file for c in manifest["collections"] for file in c["files"]]
     return files + [row for row in manifest["sessions"] if "path" in row]
 
 
 def is_inside(path: str) -> bool:
-    """Tell whether a file that a manifest names lies where such files do."""
+    """Return whether a manifest path stays inside the `data` or `sessions` directory."""
     return path.startswith(("data/", "sessions/")) and ".." not in path.split("/")
 
 
@@ -116,7 +115,6 @@ def manifest_line(
     entries: int,
     prepared: list[dict[str, Any]],
 ) -> bytes:
-    """Make the manifest's line."""
     fields = {
         "psdb": "manifest",
         **({"format": FORMAT, "entries": entries} if entries > 1 else {"format": 2}),

@@ -1,12 +1,12 @@
-"""The file `sessions/<number>.jsonl`: the records of retryable writes as of the last checkpoint.
+"""The session file, `sessions/<number>.jsonl`: checkpointed retryable-write records.
 
 - the header, first: `{"c":…,"psdb":"sessions","format":1}`;
 - a session: `{"c":…,"lsid":"<hex>","txnNumber":…,"lastUse":…,"statements":[[first,last,result]]}`;
   a later line for the same session replaces it;
-- one that is no longer kept: `{"c":…,"gone":"<hex>"}`.
+- a deletion: `{"c":…,"gone":"<hex>"}`.
 
-A checkpoint appends the sessions that changed; when most lines are superseded it writes a new file.
-As with data files the manifest says how many bytes count, and what follows them is cut.
+A checkpoint appends the sessions that changed, or writes a new file if most lines are superseded.
+As with data files, the manifest stores the valid length and anything beyond it is truncated.
 """
 
 from __future__ import annotations
@@ -32,11 +32,10 @@ FOLDER: Final = "sessions"
 
 
 class SessionFile:
-    """What a checkpoint needs to know of the file.
+    """Writes the session file during checkpoints.
 
     Args:
-        data: The file that the manifest names, None when it names none.
-
+        data: The file listed in the manifest, if any.
     """
 
     def __init__(self, data: DataFile | None = None) -> None:
@@ -44,7 +43,7 @@ class SessionFile:
 
     @property
     def fields(self) -> list[dict[str, Any]]:
-        """The file's part of the manifest."""
+        """The value of the manifest's `sessions` field."""
         return [] if self._data is None else [file_fields(self._data)]
 
     async def save(
@@ -54,14 +53,12 @@ class SessionFile:
         records: dict[SessionId, SessionRecord],
         take_number: Callable[[], int],
     ) -> str | None:
-        """Make the sessions that changed durable; return the path of a file that was replaced.
+        """Make the changed sessions durable; return the old path if the file was replaced.
 
         Args:
-            engine: The store.
-            changed: Sessions that differ from what the file has.
-            records: All sessions as the checkpoint saves them.
-            take_number: Gives a new file's number.
-
+            changed: The sessions that changed since the last checkpoint.
+            records: All session records as of this checkpoint.
+            take_number: Allocates the number of a new file.
         """
         if not changed:
             return None
@@ -84,10 +81,7 @@ class SessionFile:
 async def load_sessions(
     disk: Disk, cold: RecordCache, entry: dict[str, Any], options: StoreOptions, table: SessionTable
 ) -> SessionFile:
-    """Read the file that the manifest names into the table.
-
-    Raises StorageDamagedError.
-    """
+    """Load the session file into `table`. Raises StorageDamagedError if it is corrupt."""
     data = await open_data_file(disk, cold, entry, options)
     path = cold.full_path(data.path)
     records: dict[SessionId, SessionRecord] = {}
@@ -114,7 +108,7 @@ def _take(records: dict[SessionId, SessionRecord], block: bytes) -> None:
 
 
 def session_record(row: dict[str, Any]) -> SessionRecord:
-    """Return the record of a session's parsed line."""
+    """Convert a parsed line to a session record."""
     return SessionRecord(row["txnNumber"], read_runs(row["statements"]), row["lastUse"])
 
 
@@ -128,6 +122,6 @@ def _line(lsid: SessionId, record: SessionRecord | None) -> bytes:
 
 
 def _is_garbage(data: DataFile, more: int, live: int, options: StoreOptions) -> bool:
-    """Tell whether most of the file would be superseded lines, by the average line's size."""
+    """Estimate from the average line size whether the file would be mostly garbage."""
     garbage = data.size * (1 - live / (data.lines + more))
     return garbage >= options.compact_garbage_bytes and garbage * 2 >= data.size

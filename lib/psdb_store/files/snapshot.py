@@ -1,17 +1,18 @@
-"""The state of a store as files: pinned and read for another member, received and installed.
+"""Raft snapshots: pinning a checkpoint for transfer, and receiving and installing one.
 
-A snapshot is a manifest and the data files that it names, up to the bytes that it names. While it
-is pinned, checkpoints go on: they append behind those bytes, and leave the files they replace.
+A snapshot is a manifest plus the valid bytes of the files that it lists. Checkpoints continue while
+it is pinned: they append after those bytes and defer the removal of replaced files.
 
-Receiving writes the files under numbers of this store's own; until the manifest names them they are
-what an unfinished checkpoint leaves. The installation then is:
+The receiver writes the files under file numbers of its own. Until the manifest lists them, they
+look like the leftovers of an interrupted checkpoint. Installation has three steps:
 
-1. the first segment of the new log is made durable as `journal/<first>.jsonl.new`;
-2. the manifest is replaced: from here on the snapshot is the state;
-3. the old log is removed, and the new segment takes its name.
+1. Make the first segment of the new log durable as `journal/<first>.jsonl.new`.
+2. Replace the manifest. This is the commit point.
+3. Remove the old log and rename the new segment.
 
-A start that finds a `.new` segment behind its manifest's position does step 3 (again); any other
-`.new` is of an installation that did not come to step 2 and is removed (`finish_install`).
+If startup finds a `.new` segment that continues from the manifest's position, it performs step 3.
+Any other `.new` segment is from an installation that never reached step 2, and is removed (see
+`finish_install`).
 """
 
 from __future__ import annotations
@@ -48,13 +49,12 @@ THREAD: Final = "snapshot"
 
 @dataclass(slots=True)
 class Pinned:
-    """A snapshot that can be read until it is released.
+    """A snapshot whose files can be read until it is released.
 
     Attributes:
-        line: The manifest's line.
-        manifest: The manifest, parsed.
-        position: The log position whose state it holds.
-
+        line: The manifest as stored.
+        manifest: The parsed manifest.
+        position: The snapshot's log position.
     """
 
     line: bytes
@@ -65,11 +65,11 @@ class Pinned:
 
     @property
     def files(self) -> list[dict[str, Any]]:
-        """Path and bytes of each data file."""
+        """The manifest entries of the snapshot's files."""
         return files_of(self.manifest)
 
     async def read(self, file: dict[str, Any], offset: int, size_bytes: int) -> bytes:
-        """Read a piece of a data file, nothing beyond the snapshot's bytes."""
+        """Read a chunk of a file, stopping at its length in the snapshot."""
         disk = self._engine.world.disk
         path = f"{self._engine.dbpath}/{file['path']}"
         size_bytes = min(size_bytes, file["bytes"] - offset)
@@ -87,16 +87,17 @@ class Pinned:
         return data
 
     def release(self) -> None:
-        """Let checkpoints remove what only this snapshot needs."""
+        """Allow checkpoints to remove the files and log segments that only this snapshot needs."""
         self._release()
 
 
 async def pin(engine: Engine) -> Pinned:
-    """Pin the newest checkpoint of a store, making one where there is none yet."""
+    """Pin the latest checkpoint, running one first if there is none."""
     checkpointer = engine.checkpointer
     if checkpointer.position.index == 0:
         await engine.checkpoint()
-    # Before the manifest is read: a checkpoint that ends meanwhile must not trim what follows it.
+    # Pin the log before reading the manifest: a checkpoint that finishes meanwhile must not trim
+    # the entries that follow the snapshot.
     unpin_log = engine.log_reader.pin(checkpointer.position.index)
     try:
         line, release = await checkpointer.pin()
@@ -113,16 +114,15 @@ async def pin(engine: Engine) -> Pinned:
 
 
 class Incoming:
-    """A snapshot on its way into a store.
+    """A snapshot that is being received.
 
     Args:
-        engine: The store that it shall replace.
-        line: The manifest's line.
+        engine: The engine whose data the snapshot will replace.
+        line: The sender's manifest line.
 
     Attributes:
-        manifest: The manifest, with paths of this store.
-        position: The log position whose state it holds.
-
+        manifest: The manifest, with paths rewritten for this data directory.
+        position: The snapshot's log position.
     """
 
     def __init__(self, engine: Engine, line: bytes) -> None:
@@ -143,7 +143,7 @@ class Incoming:
         self._open: tuple[int, DiskFile] | None = None
 
     async def write(self, number: int, offset: int, data: bytes) -> None:
-        """Write the next piece of a data file; pieces come in order."""
+        """Write the next chunk of a file. Chunks must arrive in order."""
         if not 0 <= number < len(self._files):
             raise MongoError(Code.BAD_VALUE, f"the snapshot has no file {number}")
         self._check_store()
@@ -161,7 +161,7 @@ class Incoming:
         file.write(data)
 
     def _check_store(self) -> None:
-        """Refuse to go on once another snapshot is being installed: its store has these numbers."""
+        """Raise once another snapshot is being installed, because it reuses these file numbers."""
         if self._engine.is_closed:
             raise MongoError(Code.OPERATION_FAILED, "another snapshot was installed meanwhile")
 
@@ -177,7 +177,7 @@ class Incoming:
                 opened[1].close()
 
     async def finish(self) -> None:
-        """Make all files durable and compare them with the manifest; raises on a difference."""
+        """Make all files durable and verify them against the manifest. Raises on a mismatch."""
         self._check_store()
         await self._disk.submit(THREAD, self._close)
         await self._disk.submit(THREAD, self._secure_folders)
@@ -185,7 +185,7 @@ class Incoming:
             await verify(self._disk, self._path(file), file, self._engine.options.block_bytes)
 
     def _secure_folders(self) -> None:
-        """Make the names of all files and of their folders durable, each folder once."""
+        """Fsync every directory that contains a received file, and its ancestors, once each."""
         folders: dict[str, None] = {}
         for file in self._files:
             folder = posixpath.dirname(self._path(file))
@@ -196,10 +196,10 @@ class Incoming:
             self._disk.fsync_dir(folder)
 
     async def abandon(self) -> None:
-        """Remove what was written.
+        """Remove the files received so far, unless the engine is closed.
 
-        Not once the store is closed: this snapshot may be what replaces it, or another one, whose
-        store has files of the same numbers by now. A start removes what no manifest names.
+        A closed engine is being replaced by this snapshot or by another one that uses the same file
+        numbers. Startup removes any files that the manifest does not list.
         """
         if self._engine.is_closed:
             return
@@ -208,19 +208,20 @@ class Incoming:
     def _remove(self) -> None:
         opened, self._open = self._open, None
         if opened is not None:
-            opened[1].close()  # not synced: that may be what failed
+            opened[1].close()  # no fsync: it may be what failed
         for file in self._files:
             if self._disk.exists(self._path(file)):
                 self._disk.remove(self._path(file))
 
     async def install(self) -> Engine:
-        """Replace the store by the snapshot; return the store opened anew.
+        """Replace the engine's data with the snapshot and return a newly opened engine.
 
-        The old one is closed; its collections count as dropped, so that cursors on them end.
+        The old engine is closed, and its collections are marked as dropped so that their cursors
+        fail.
         """
         old = self._engine
         await old.close(save=False)
-        await self._disk.submit(THREAD, lambda: None)  # another snapshot's piece may be under way
+        await self._disk.submit(THREAD, lambda: None)  # drain another snapshot's pending write
         await self._disk.submit(JOURNAL_THREAD, self._switch)
         _forget(old.catalog)
         return await Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)

@@ -1,1 +1,1 @@
-"""Indexes: specifications, keys by kind, trees, builds."""
+"""Indexes: specifications, key generation for each index type, the B+ tree and online builds."""

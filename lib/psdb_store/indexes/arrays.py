@@ -1,6 +1,7 @@
-"""Documents that an index does not take though it could have keys for them: arrays, holes.
+"""Extra restrictions that text, geospatial and wildcard indexes place on documents.
 
-Asked when a document is written and when an index is built, never of what is stored already.
+They reject arrays in certain fields and invalid polygon holes, even though keys could be generated.
+The checks apply to writes and index builds, never when stored data is loaded.
 """
 
 from __future__ import annotations
@@ -21,13 +22,10 @@ _NOT_A_PLACE: Final = 16804
 
 
 def refusal(index: Index, doc: Document, arrays: MultikeyPaths | None) -> MongoError | None:
-    """Return the error for a document that the index does not take, None for others.
+    """Return the error with which an index rejects a document, or None if it accepts it.
 
     Args:
-        index: The index.
-        doc: The document.
-        arrays: Where `Index.keys_and_paths` met arrays in it.
-
+        arrays: The multikey paths that `Index.keys_and_paths` found in the document.
     """
     if index.kind not in _KINDS or (arrays is None and index.kind == "wildcard"):
         return None
@@ -48,7 +46,7 @@ def _beside_wildcard(_doc: Document, name: str, _direction: Any, mask: int) -> M
 def _of_places(doc: Document, name: str, direction: Any, mask: int) -> MongoError | None:
     if direction != "2dsphere":
         return None
-    # Only a server with such an index needs to know shapes.
+    # Imported lazily: only servers with a geospatial index need it.
     from psdb_query.geo import geojson
 
     parts = paths.split(name)

@@ -1,10 +1,9 @@
-"""Building an index over a live collection: slices of records while writes go on.
+"""Online index builds: scan a collection in batches while writes continue.
 
-The index under construction stands among the collection's `building` ones, so every write keeps
-it up. The builder gathers the entries of all records in slices, and then adds them in their order,
-but for those that a write has taken out meanwhile; entering is idempotent. What the index cannot
-take yet (a duplicate, parallel arrays) is only noted: it may be gone by the end, when it is looked
-at again.
+The index is listed in `Collection.building`, so every write maintains it. The builder collects the
+entries of all records, then inserts them in key order, skipping those that writes have removed
+meanwhile. Insertion is idempotent. Violations, such as duplicate keys and parallel arrays, are only
+recorded during the build and rechecked at the end, because later writes may resolve them.
 """
 
 from __future__ import annotations
@@ -24,16 +23,19 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 _TURNS: Final = 16
-"""Turns of the loop within one slice. A write takes several turns, and keys of a document (words,
-array elements, paths) cost more than a look at it."""
+"""The number of yields to the event loop per batch.
+
+A concurrent write needs several loop iterations, and generating keys (words, array elements, paths)
+costs more than scanning a document.
+"""
 Progress: TypeAlias = Callable[[int, int], None] | None
-"""Told how many records of how many were looked at; what it raises ends the build."""
+"""Called with (records done, total). An exception that it raises aborts the build."""
 
 
 async def build(
     c: Collection, index: Index, slice_documents: int, progress: Progress = None
 ) -> None:
-    """Fill an index from a collection's records; entries and writes mix freely."""
+    """Fill an index from a collection's records, yielding regularly to concurrent writes."""
     index.ready = False
     index.conflicts, index.skipped = {}, {}
     c.building[index.name] = index
@@ -62,7 +64,7 @@ async def build(
 
 
 def check_wanted(c: Collection, index: Index) -> None:
-    """Raise 276 when a build has to end: somebody dropped the index or its collection."""
+    """Raise IndexBuildAborted (276) if the index or its collection has been dropped."""
     if c.dropped:
         raise _aborted(index, "collection dropped")
     if index.stopped is not None:
@@ -70,7 +72,7 @@ def check_wanted(c: Collection, index: Index) -> None:
 
 
 async def stop(index: Index) -> None:
-    """End the build of an index that is dropped meanwhile, and wait until it has ended."""
+    """Abort a build because its index is being dropped, and wait until it has stopped."""
     index.stopped = _aborted(index, "collection dropIndexes command")
     await index.finished
 
@@ -80,7 +82,7 @@ def _aborted(index: Index, reason: str) -> MongoError:
 
 
 def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
-    """Compute the entries of records as they are now."""
+    """Compute the index entries of the current versions of these records."""
     latest = list(filter(None, [c.get(record.rid) for record in records]))
     docs, rids = [record.peek() for record in latest], [record.rid for record in latest]
     return index.simple_entries(docs, rids) or [
@@ -101,16 +103,16 @@ def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
 
 
 def _note_conflicts(index: Index, entries: list[bytes]) -> None:
-    """Note the keys of entries, just added in their order, that several records have."""
+    """Record the duplicate keys among sorted entries that were just inserted."""
     assert index.conflicts is not None
-    # A key that is known for it may have any number of records: they are not passed again.
+    # Skip keys already known to be duplicates: they may have any number of entries.
     fresh = [entry for entry in entries if entry[:-8] not in index.conflicts]
     if fresh:
         index.conflicts.update(dict.fromkeys(index.repeated(fresh[0], fresh[-1])))
 
 
 def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
-    """Return the keys of a document that the index has to take, or raise why it does not."""
+    """Return a document's keys and multikey paths. Raises if the index rejects it."""
     keys, paths = index.keys_and_paths(doc)
     refused = refusal(index, doc, paths)
     if refused is not None:
@@ -119,7 +121,7 @@ def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths |
 
 
 def lenient_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], MultikeyPaths | None]:
-    """Keys for an index being built: what it cannot take is noted and looked at at its end."""
+    """Return the keys for an index being built, deferring any violation to the end of the build."""
     try:
         keys, paths = _new_keys(index, doc)
     except MongoError:
@@ -134,7 +136,7 @@ def lenient_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], Mu
 
 
 def keys_or_none(index: Index, doc: Document) -> list[bytes]:
-    """Keys of a document; none where an index being built could not take it."""
+    """Return a document's keys; none if the index is being built and cannot index it."""
     try:
         return index.keys_of(doc)
     except MongoError:
@@ -144,9 +146,9 @@ def keys_or_none(index: Index, doc: Document) -> list[bytes]:
 
 
 def check_finished(c: Collection, index: Index) -> None:
-    """Raise what would make the finished index wrong: 11000, 171, 16766.
+    """Recheck the deferred violations. The caller has exclusive access to the collection.
 
-    The caller has the collection exclusively.
+    Raises DuplicateKey (11000), CannotIndexParallelArrays (171) or another key generation error.
     """
     for rid in index.skipped or ():
         record = c.records.get(rid)
@@ -162,7 +164,7 @@ def check_finished(c: Collection, index: Index) -> None:
 
 
 def abandon(c: Collection, index: Index) -> None:
-    """Take an index off the list of those under construction, finished or not."""
+    """Remove an index from the builds in progress, whether or not it was completed."""
     if c.building.get(index.name) is index:
         del c.building[index.name]
         c.index_list_changed()
@@ -170,12 +172,12 @@ def abandon(c: Collection, index: Index) -> None:
 
 
 def index_entries(c: Collection, index: Index) -> list[bytes]:
-    """Compute an index's entries for all records at once."""
+    """Compute an index's entries for the whole collection without yielding."""
     return [one for records in c.batches(YIELD_DOCUMENTS) for one in record_entries(index, records)]
 
 
 def record_entries(index: Index, records: list[Record]) -> list[bytes]:
-    """Compute the entries of some records, and note where they have arrays."""
+    """Compute the entries of some records and update the index's multikey paths."""
     rids = [record.rid for record in records]
     entries, arrays = index.entries_of([record.peek() for record in records], rids)
     for paths in arrays:
@@ -184,7 +186,7 @@ def record_entries(index: Index, records: list[Record]) -> list[bytes]:
 
 
 def check_index(c: Collection, index: Index) -> list[str]:
-    """Compare an index with the records; return what differs, empty when nothing does."""
+    """Validate an index against the records; return a message for each kind of mismatch."""
     wanted: dict[bytes, None] = {}
     for records in c.batches(YIELD_DOCUMENTS):
         for record in records:

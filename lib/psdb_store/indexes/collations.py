@@ -1,4 +1,4 @@
-"""From a collation document to the order of strings that indexes use."""
+"""Collations for indexes and collections. The collation library is imported on first use."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from psdb_base.values import Document
 
 
 def compile_collation(spec: Document | None) -> Collation | None:
-    """Return the order a collation document asks for; None is the binary one.
+    """Compile a collation document; None means binary comparison.
 
-    Raises MongoError as MongoDB for an unknown locale or option.
+    Raises MongoDB's error for an unknown locale or option.
     """
     if not spec or spec.get("locale") == "simple":
         return None
@@ -19,7 +19,7 @@ def compile_collation(spec: Document | None) -> Collation | None:
 
 
 def full_collation(spec: Document) -> Document | None:
-    """Return a collation document with its defaults filled in, None for the simple one."""
+    """Return a collation document with its defaults filled in; None for the simple collation."""
     if not spec or spec.get("locale") == "simple":
         return None
     from psdb_query.collation.spec import Collation as Compiled

@@ -1,10 +1,11 @@
-"""The ordered set of an index's entries: a B+ tree of two levels whose leaves are packed.
+"""The sorted set of an index's entries: a two-level B+ tree with packed leaves.
 
-A `bytes` object and its place in a list take three times as much as a usual entry. So a leaf is one
-piece of MessagePack, which C takes apart in one call. Only the leaves that were last
-written are lists, and those of long keys, where packing would save little and copy much.
+A `bytes` object and its list slot take three times the size of a typical entry, so each leaf is
+stored as one MessagePack buffer, which is decoded by one C call. Only two kinds of leaves are
+lists: recently written ones, and those with long keys, where packing saves little and copies a lot.
 
-Invariant: `_fences[n]` is above all entries of leaf n, and none of leaf n + 1 is below it.
+Invariant: `_fences[n]` is greater than every entry of leaf n, and no entry of leaf n + 1 is less
+than it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from typing import Final
 from msgspec import msgpack
 
 LEAF_ENTRIES: Final = 32
-"""A leaf that has grown to twice as many is split."""
+"""The target size of a leaf. A leaf splits when it reaches twice this size."""
 OPEN_LEAVES: Final = 1024
 RUN_ENTRIES: Final = 16_384
 _PACKED_BYTES_MAX: Final = 8192
@@ -30,16 +31,16 @@ _decode: Final = msgpack.Decoder(list[bytes]).decode
 
 def _packed(entries: list[bytes]) -> bytes | list[bytes]:
     data = _encode(entries)
-    return entries if len(data) > _PACKED_BYTES_MAX else b"%b" % data  # a copy without spare room
+    return entries if len(data) > _PACKED_BYTES_MAX else b"%b" % data  # copy to drop spare capacity
 
 
 class Entries:
-    """Byte strings in order, each once. It reads as a `SortedList` does."""
+    """A sorted set of byte strings. The read methods follow `SortedList`."""
 
     __slots__ = ("_fences", "_leaves", "_opened", "_sizes", "count", "size_bytes")
 
     def __init__(self, ordered: list[bytes]) -> None:
-        """Begin with entries that ascend; neighbours may be the same."""
+        """Initialize from sorted entries, which may contain duplicates."""
         self._leaves: list[bytes | list[bytes]] = [_packed([])]
         self._fences: list[bytes] = []
         self._sizes = bytearray(1)
@@ -49,19 +50,20 @@ class Entries:
             self._replace(0, ordered)
 
     def _replace(self, number: int, ordered: list[bytes]) -> None:
-        """Put leaves of one or more entries, as `__init__` takes them, in the place of a leaf."""
+        """Replace a leaf with new leaves built from a non-empty sorted list."""
         leaves, fences, sizes = [], [], bytearray()
-        # One pass: sorted entries lie all over the memory, and each look at one is a cache miss.
+        # Make a single pass: sorted entries are scattered in memory, so each access is a cache
+        # miss.
         distinct = map(itemgetter(0), groupby(ordered))
         while leaf := list(islice(distinct, LEAF_ENTRIES)):
-            fences.append(b"%b" % leaf[0])  # a copy: a few survivors would keep the memory of all
+            fences.append(b"%b" % leaf[0])  # copy, or a few survivors would pin all the arenas
             leaves.append(_packed(leaf))
             sizes.append(len(leaf))
             self.size_bytes += sum(map(len, leaf))
         old = self._read(number)
         self.count += sum(sizes) - len(old)
         self.size_bytes -= sum(map(len, old))
-        old.clear()  # `_opened` may still have it
+        old.clear()  # `_opened` may still refer to it
         self._leaves[number : number + 1], self._sizes[number : number + 1] = leaves, sizes
         self._fences[number:number] = fences[1:]
 
@@ -76,7 +78,7 @@ class Entries:
         return entry in self._read(bisect_right(self._fences, entry))
 
     def between(self, low: bytes, high: bytes) -> int:
-        """Count the entries at or above `low` and below `high`."""
+        """Count the entries in the range [low, high)."""
         if high <= low:
             return 0
         first, last = bisect_right(self._fences, low), bisect_right(self._fences, high)
@@ -90,7 +92,7 @@ class Entries:
         inclusive: tuple[bool, bool] = (True, True),
         reverse: bool = False,
     ) -> Iterator[bytes]:
-        """Give the entries between two bounds, None for no end; nothing may change meanwhile."""
+        """Iterate over a range; `high=None` is unbounded. The set must not change meanwhile."""
         if not inclusive[0]:
             low += b"\0"
         if high is not None and inclusive[1]:
@@ -106,7 +108,7 @@ class Entries:
         return chain.from_iterable(map(within, numbers[::-1] if reverse else numbers))
 
     def update(self, entries: Iterable[bytes]) -> None:
-        """Add those that are not there."""
+        """Add entries, ignoring those already present."""
         fences, leaves, sizes = self._fences, self._leaves, self._sizes
         for entry in entries:
             number = bisect_right(fences, entry)
@@ -121,14 +123,14 @@ class Entries:
             self.size_bytes += len(entry)
             sizes[number] = len(leaf)
             if len(leaf) == 2 * LEAF_ENTRIES:
-                # The upper half stays open: most keys ascend.
+                # The upper half stays unpacked, because most keys are inserted in ascending order.
                 leaves.insert(number, _packed(leaf[:LEAF_ENTRIES]))
                 del leaf[:LEAF_ENTRIES]
                 fences.insert(number, leaf[0])
                 sizes[number : number + 1] = LEAF_ENTRIES, LEAF_ENTRIES
 
     def merge(self, ordered: list[bytes]) -> None:
-        """Add entries that ascend, as `update` does; many that share a leaf go in at once."""
+        """Add sorted entries like `update`, rebuilding a leaf that receives many in one step."""
         fences, at = self._fences, 0
         while at < len(ordered):
             number = bisect_right(fences, ordered[at])
@@ -141,7 +143,6 @@ class Entries:
             at = end
 
     def discard(self, entry: bytes) -> None:
-        """Take one out, if it is there."""
         number = bisect_right(self._fences, entry)
         leaf = self._leaves[number]
         if not isinstance(leaf, list):
@@ -157,7 +158,7 @@ class Entries:
             del self._leaves[number], self._sizes[number], self._fences[max(0, number - 1)]
 
     def _open(self, number: int) -> list[bytes]:
-        """Make a packed leaf a list, and pack the one that has been open longest."""
+        """Unpack a leaf for writing. At the limit, repack the leaf that was unpacked first."""
         if len(self._opened) >= OPEN_LEAVES and (oldest := self._opened.popleft()):
             self._leaves[bisect_right(self._fences, oldest[0])] = _packed(oldest)
         leaf = self._leaves[number] = self._read(number)
@@ -166,14 +167,13 @@ class Entries:
 
 
 class Runs:
-    """Entries that are gathered in any order and given back in theirs, with no long step."""
+    """An incremental merge sort: collects entries in sorted runs, so that no step takes long."""
 
     def __init__(self) -> None:
         self._runs: list[deque[bytes]] = []
         self._latest: list[bytes] = []
 
     def extend(self, entries: list[bytes]) -> None:
-        """Gather some more."""
         self._latest += entries
         if len(self._latest) >= RUN_ENTRIES:
             self._end_run()
@@ -183,15 +183,16 @@ class Runs:
         self._runs.append(deque(map(_encode, _pieces(run, LEAF_ENTRIES))))
 
     def drain(self, size: int) -> Iterator[list[bytes]]:
-        """Yield them, at most so many at a time, letting go of what was yielded."""
+        """Yield sorted batches of at most `size` entries, freeing memory along the way."""
         self._end_run()
-        # Python merges the leaves by their first entries, and C the entries of neighbouring leaves.
+        # Merge whole leaves by their first entry in Python, and leave the ordering of individual
+        # entries to `list.sort` in C.
         leaves = merge(*map(_drained, self._runs))
         pool: list[bytes] = []
         while some := list(islice(leaves, len(self._runs) + size // LEAF_ENTRIES)):
             pool += chain.from_iterable(some)
             pool.sort()
-            end = bisect_left(pool, some[-1][0])  # no later leaf has anything below it
+            end = bisect_left(pool, some[-1][0])  # no later leaf has a smaller entry
             yield from _pieces(pool[:end], size)
             del pool[:end]
         yield from _pieces(pool, size)

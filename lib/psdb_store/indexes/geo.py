@@ -1,12 +1,12 @@
-"""2dsphere and 2d indexes: an entry for every cell that a document's geometries are in.
+"""Key generation for 2dsphere and 2d indexes: one entry per cell that a geometry touches.
 
-The component of a geospatial field is the order key of a cell's number, so that bounds of such
-a field are intervals of integers like any others; null stands for a geometry that is not there.
-On the sphere a point has its smallest cell, any other shape the cells of a covering, which may
-be of any size; in the plane there are points only. Other fields of the index have their usual
-components, in every combination, for arrays that run beside each other too.
+A geospatial field's key component is the sort key of the cell id, so its index bounds are ordinary
+integer intervals. Null stands for a missing geometry. In a 2dsphere index a point maps to its leaf
+cell and any other shape to a covering with cells of any size. A 2d index holds only points.
 
-A document without any geometry (null and an empty array are none) has no entries at all.
+The other fields of a compound index contribute their usual components in every combination;
+parallel arrays are allowed. A document with no geometry (null and `[]` count as none) has no
+entries.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from psdb_query.geo.grid import Grid
 from psdb_store.indexes.keys import NULL_KEY, KeyMaker, MultikeyPaths, make_plain, sign_of
 
 STORED_CELLS_MAX: Final = 16
-"""Cells of a stored shape that is not a point."""
+"""Maximum number of cells in the covering of a stored shape other than a point."""
 
 Cells: TypeAlias = Callable[[Any, Document], list[int]]
-"""`(value at the path, document) -> numbers of cells`."""
+"""Maps (value at the indexed path, document) to cell ids."""
 
 _NO_GEO_KEYS: Final = 16755
 _NOT_A_PAIR: Final = 13026
@@ -42,18 +42,18 @@ _NOT_A_PLACE: Final = 16804
 
 
 def make_sphere(spec: Document, collation: Collation | None) -> KeyMaker:
-    """Make the key function of a 2dsphere index."""
+    """Return the key generator of a 2dsphere index."""
     return _make(spec, collation, "2dsphere", _sphere_cells)
 
 
 def make_flat(spec: Document, collation: Collation | None) -> KeyMaker:
-    """Make the key function of a 2d index."""
+    """Return the key generator of a 2d index."""
     grid = grid_of(spec)
     return _make(spec, collation, "2d", lambda value, doc: _flat_cells(grid, value, doc))
 
 
 def grid_of(spec: Document) -> Grid:
-    """Return the grid of a 2d index's specification."""
+    """Return the grid defined by a 2d index specification."""
     return Grid(
         int(number(spec.get("bits", 26))),
         number(spec.get("min", -180.0)),
@@ -94,7 +94,7 @@ def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) 
 
 
 def _cells_along(doc: Document, parts: tuple[str, ...], cells: Cells) -> tuple[Iterable[int], int]:
-    """Return the cells at a path, and the bits of the path's components that are arrays."""
+    """Return the cell ids at a path, and a bit mask of the path components that are arrays."""
     numbers: dict[int, None] = {}
     mask = 0
     for value in paths.values_along(doc, parts, expand_leaf=False):
@@ -155,7 +155,7 @@ def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:
 
 
 def check_in_grid(code: int, grid: Grid, point: tuple[float, float], shown: Any) -> None:
-    """Refuse a point that the grid of a 2d index does not reach."""
+    """Raise `code` if a point is outside the bounds of a 2d index."""
     if not grid.contains(point):
         raise MongoError(
             code,

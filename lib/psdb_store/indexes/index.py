@@ -1,8 +1,8 @@
-"""An index: ordered entries of key bytes and record number.
+"""The index classes: an ordered set of (key, record id) entries, with range scans.
 
-An entry is the key's bytes followed by the record number in eight bytes, big-endian. Keys are
-prefix-free, so entries sort by key and then by record number, and a compound key's leading
-components are a prefix that bounds can name.
+An entry is the key bytes followed by the record id as eight big-endian bytes. Keys are prefix-free,
+so entries sort by key and then by record id, and the leading components of a compound key form a
+prefix that can be used as a scan bound.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from psdb_store.latch import Latch
 
 _RID_BYTES: Final = 8
 _ENTRY_OVERHEAD_BYTES: Final = 6
-"""What the tree takes beside an entry's bytes: its length, and a share of its leaf."""
+"""The tree's overhead per entry: a length prefix and a share of the leaf."""
 _pack_rid: Final = struct.Struct(">Q").pack
 _ID_BYTES: Final = 100
 _DATE_LOW: Final = order.bracket(order.RANK_DATE)[0]
 
 
 def after_prefix(prefix: bytes) -> bytes | None:
-    """Return the least bytes above all that begin with `prefix`; None when there are none."""
+    """Return the smallest byte string greater than all that start with `prefix`, if any."""
     stripped = prefix.rstrip(b"\xff")
     if not stripped:
         return None
@@ -40,7 +40,7 @@ def after_prefix(prefix: bytes) -> bytes | None:
 
 
 def _rests_on(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:
-    """Return the top-level fields that an index's keys depend on, None where on any."""
+    """Return the top-level fields that an index's keys depend on; None means any field."""
     names = [*spec["key"], *(partial.paths if partial is not None else ())]
     if kind == "text":
         names += [*spec["weights"], spec["language_override"]]
@@ -50,27 +50,26 @@ def _rests_on(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None
 
 
 class Index:
-    """One index of one collection.
+    """An index of a collection.
 
     Attributes:
-        name: Its name.
         spec: The specification as `listIndexes` shows it.
-        key_pattern: Field names to 1, -1, "hashed", …, in order.
-        kind: Row of the kind table: "btree", "hashed", "wildcard", …
-        unique, sparse, hidden: Options.
-        partial: Compiled filter of a partial index, None for a whole one.
-        collation: String order, None for the binary one.
-        expire_after_seconds: Of a TTL index, else None.
-        multikey: Some document had an array on a path.
-        accesses: How often a plan used it (the planner counts).
-        since_ms: Wall time at which `accesses` began to count.
-        ready: False while it is being built.
-        removed: Entries that writes have taken out while its builder holds some back.
-        rests_on: The top-level fields that its keys depend on, None where on any.
-        finished: Opens when its build has ended, well or not.
-        stopped: Why its build has to end, None when it may go on.
-        claims: How many commands were told that it is there, who made it or keeps it among them.
-
+        key_pattern: Maps field names to 1, -1, "hashed", …, in order.
+        kind: The index type, a key of `kinds.KINDS`: "btree", "hashed", "wildcard", …
+        partial: The compiled filter of a partial index, otherwise None.
+        collation: The compiled collation; None means binary comparison.
+        expire_after_seconds: The lifetime for a TTL index, otherwise None.
+        multikey: Whether any document has had an array on an indexed path.
+        accesses: Number of plans that used the index, maintained by the planner.
+        since_ms: Wall time at which `accesses` started counting.
+        ready: False while the index is being built.
+        conflicts: During a build, the keys that may violate uniqueness.
+        skipped: During a build, the ids of the records that could not be indexed.
+        removed: During a build, the entries removed by writes, which the builder must not insert.
+        rests_on: The top-level fields that the keys depend on; None means any field.
+        finished: Opens when the build ends, successfully or not.
+        stopped: The error that aborts the build, if any.
+        claims: Number of commands that created the index or were told that it exists.
     """
 
     def __init__(
@@ -103,7 +102,7 @@ class Index:
         self.describe(spec)
 
     def describe(self, spec: Document) -> None:
-        """Take over a specification that differs in changeable options only."""
+        """Adopt a specification that differs from the current one only in mutable options."""
         self.spec = spec
         self.name: str = spec["name"]
         self.key_pattern: dict[str, Any] = spec["key"]
@@ -114,22 +113,22 @@ class Index:
         expiry = spec.get("expireAfterSeconds", None)
         self.expire_after_seconds: float | None = None if expiry is None else float(str(expiry))
 
-    # -- what the planner asks -----------------------------------------------------------------
+    # -- planner interface -----------------------------------------------------------------------
 
     @property
     def entry_count(self) -> int:
-        """Number of entries; more than documents for a multikey index, fewer for a sparse one."""
+        """Number of entries. A multikey or sparse index does not have one per document."""
         return 0 if self._tree is None else self._tree.count
 
     @property
     def size_bytes(self) -> int:
-        """Estimate of the memory it takes."""
+        """Estimated memory use."""
         tree = self._tree
         return 0 if tree is None else tree.size_bytes + tree.count * _ENTRY_OVERHEAD_BYTES
 
     @property
     def multikey_paths(self) -> dict[str, list[str]]:
-        """Per field of the pattern the path prefixes that are arrays in some document."""
+        """For each indexed field, the path prefixes that are arrays in some document."""
         paths: dict[str, list[str]] = {}
         for name, mask in zip(self.key_pattern, self._masks, strict=True):
             parts = name.split(".")
@@ -138,18 +137,18 @@ class Index:
 
     @property
     def key_maker(self) -> KeyMaker:
-        """The function behind `keys_and_paths`, for passes over everything."""
+        """A faster equivalent of `keys_and_paths`, for bulk use."""
         return self._make_keys if self.partial is None else self.keys_and_paths
 
     def keys_of(self, doc: Document) -> list[bytes]:
-        """Return the keys a document has, each once.
+        """Return a document's distinct keys.
 
-        Raises MongoError 171 for parallel arrays, 16766 for an array in a hashed index.
+        Raises CannotIndexParallelArrays (171), or Location16766 for an array in a hashed field.
         """
         return self.keys_and_paths(doc)[0]
 
     def keys_and_paths(self, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
-        """Return the keys and, when an array was met, the multikey paths."""
+        """Return a document's keys, and its multikey paths if it has any."""
         if self.partial is not None and not self.partial.matches(doc, {}):
             return [], None
         return self._make_keys(doc)
@@ -157,7 +156,7 @@ class Index:
     def entries_of(
         self, docs: list[Document], rids: list[int]
     ) -> tuple[list[bytes], list[MultikeyPaths]]:
-        """Compute the entries of documents, and where they have arrays; raises as `keys_of`."""
+        """Return the entries and multikey paths of a batch. Raises like `keys_of`."""
         entries = self.simple_entries(docs, rids)
         if entries is not None:
             return entries, []
@@ -167,7 +166,7 @@ class Index:
         ], [arrays for _, arrays in made if arrays is not None]
 
     def simple_entries(self, docs: list[Document], rids: list[int]) -> list[bytes] | None:
-        """Return one entry a document, by batch; None unless each key is one field's value."""
+        """Compute one entry per document in bulk; None unless each key is one top-level value."""
         (name, direction), *others = self.key_pattern.items()
         if others or self.kind != "btree" or self.partial is not None or self.sparse or "." in name:
             return None
@@ -180,9 +179,9 @@ class Index:
         return list(map(add, keys, map(_pack_rid, rids)))
 
     def is_untouched(self, old: Document, new: Document) -> bool:
-        """Tell whether two versions of a document surely have the same keys.
+        """Return True if two versions of a document are certain to have the same keys.
 
-        What a change leaves alone need not be computed, which most updates do to most indexes.
+        Most updates leave most indexed fields unchanged, so this usually avoids key generation.
         """
         return self.rests_on is not None and all(
             order.identical(old.get(name, MISSING), new.get(name, MISSING))
@@ -201,18 +200,16 @@ class Index:
         limit: int,
         tree: Any = None,
     ) -> list[tuple[bytes, int]]:
-        """Return at most `limit` (key, rid) between two bounds, in index order.
+        """Return up to `limit` (key, record id) pairs between two bounds, in index order.
 
         Args:
-            low: Lower bound, a key or a prefix of keys (whole components); b"" is no bound.
-            high: Upper bound likewise; b"" is no bound.
-            low_inclusive: Whether keys that begin with `low` are within.
-            high_inclusive: Whether keys that begin with `high` are within.
-            after: The last (key, rid) of the batch before, to go on behind it.
-            reverse: From high to low.
-            limit: Size of the batch.
-            tree: Other entries of the same form to look at, instead of the index's own.
-
+            low: The lower bound, a key or a prefix of whole components; b"" is unbounded.
+            high: The upper bound, in the same form.
+            low_inclusive: Whether keys that start with `low` are included.
+            high_inclusive: Whether keys that start with `high` are included.
+            after: The last pair of the previous batch; the scan resumes after it.
+            reverse: Scan from high to low.
+            tree: A set of entries to scan instead of the index's own.
         """
         start = low if low_inclusive or not low else after_prefix(low)
         end = None
@@ -226,21 +223,19 @@ class Index:
             return self._scan_back(tree, start, end, after, limit)
         if after is not None:
             start = max(start, after[0] + after[1].to_bytes(_RID_BYTES, "big") + b"\0")
-        # Entries end in eight bytes below 80…, so `end` itself, a bare prefix, is never an entry.
+        # `end` is a bare prefix and entries end in a record id below 0x80…, so no entry equals
+        # `end`.
         found = islice(tree.irange(start, end), limit)
         return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
 
     def rids_between(self, low: bytes, high: bytes, limit: int) -> tuple[list[int], bytes]:
-        """Return the numbers in the first entries of those that `count` counts, and what follows.
-
-        That is the `low` of the next call.
-        """
+        """Return up to `limit` record ids in the range [low, high), and the next call's `low`."""
         found = list(islice(self._ordered().irange(low, high, (True, False)), limit))
         rids = [int.from_bytes(entry[-_RID_BYTES:], "big") for entry in found]
         return rids, found[-1] + b"\0" if found else high
 
     def count(self, low: bytes, high: bytes) -> int:
-        """Count the entries at or above `low` and below `high`, both prefixes of keys."""
+        """Count the entries in the range [low, high). Both bounds are key prefixes."""
         return self._ordered().between(low, high)
 
     def _scan_back(
@@ -258,13 +253,10 @@ class Index:
         return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
 
     def expired(self, now_ms: int, limit: int, seconds: float | None = None) -> list[int]:
-        """Return records whose date is older than a TTL index lets them grow, oldest first.
+        """Return the ids of up to `limit` records that have expired under a TTL index.
 
         Args:
-            now_ms: Wall time.
-            limit: Records at most.
-            seconds: How old they may grow, where that is the collection's and not the index's.
-
+            seconds: The lifetime, if it is set on the collection rather than on the index.
         """
         seconds = self.expire_after_seconds if seconds is None else seconds
         direction = next(iter(self.key_pattern.values()))
@@ -277,10 +269,10 @@ class Index:
         found = self.scan(low, high, limit=limit)
         return list(dict.fromkeys(rid for _, rid in found))
 
-    # -- what writes do ------------------------------------------------------------------------
+    # -- write interface -------------------------------------------------------------------------
 
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
-        """Return a key of `keys` that another record holds, None when there is none."""
+        """Return one of `keys` that belongs to a record other than `rid`, if any."""
         tree = self._ordered()
         own = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
@@ -290,28 +282,28 @@ class Index:
         return None
 
     def repeated(self, first: bytes, last: bytes) -> list[bytes]:
-        """Return the keys that several records hold, from one entry's key to another's."""
+        """Return the duplicate keys from the key of entry `first` to that of entry `last`."""
         keys = [one[:-8] for one in self._ordered().irange(first[:-8], last[:-8] + b"\xff")]
         return [key for key, following in pairwise(keys) if key == following]
 
     def note_paths(self, paths: MultikeyPaths | None) -> None:
-        """Remember that arrays were met."""
+        """Merge a document's multikey paths into the index's."""
         if paths is not None:
             self.multikey = True
             for at, mask in enumerate(paths):
                 self._masks[at] |= mask
 
     def add(self, keys: Iterable[bytes], rid: int) -> None:
-        """Enter a record under keys; what is there already stays."""
+        """Add a record's entries, ignoring those already present."""
         tail = rid.to_bytes(_RID_BYTES, "big")
         self._ordered().update([key + tail for key in keys])
 
     def add_all(self, entries: list[bytes]) -> None:
-        """Add entries (key and rid joined, in any order)."""
+        """Add encoded entries, given in any order."""
         self._ordered().merge(sorted(entries))
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
-        """Take a record out from under keys; what is not there is no error."""
+        """Remove a record's entries, ignoring those not present."""
         tail = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
             self._ordered().discard(key + tail)
@@ -319,7 +311,7 @@ class Index:
                 self.removed.add(key + tail)
 
     def fill(self, entries: list[bytes]) -> None:
-        """Replace all entries at once (key and rid joined, in any order)."""
+        """Replace the contents with encoded entries, given in any order."""
         entries.sort()
         self._tree = Entries(entries) if entries else None
 
@@ -328,7 +320,7 @@ class Index:
         yield from self._ordered()
 
     def holds(self, key: bytes, rid: int) -> bool:
-        """Tell whether a record is entered under a key."""
+        """Return whether the index has an entry for this key and record."""
         return key + rid.to_bytes(_RID_BYTES, "big") in self._ordered()
 
     def _ordered(self) -> Entries:
@@ -338,7 +330,7 @@ class Index:
 
 
 class IdIndex(Index):
-    """The `_id_` index: equality is the collection's dictionary; the tree is made when needed."""
+    """The `_id_` index. Lookups use the collection's hash table; the tree is built on demand."""
 
     def __init__(
         self,
@@ -355,30 +347,27 @@ class IdIndex(Index):
 
     @property
     def is_built(self) -> bool:
-        """Whether the ordered tree exists and has to be kept up."""
+        """Whether the tree has been built and must be maintained."""
         return self._tree is not None
 
     @property
     def entry_count(self) -> int:
-        """Number of entries."""
         return len(self._ids)
 
     @property
     def size_bytes(self) -> int:
-        """Estimate of the memory it takes, the dictionary included."""
+        """Estimated memory use, including the hash table."""
         return len(self._ids) * _ID_BYTES + super().size_bytes
 
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
-        """Return the key when another record holds it."""
         held = self._ids.get(keys[0])
         return None if held is None or held == rid else keys[0]
 
     def holds(self, key: bytes, rid: int) -> bool:
-        """Tell whether a record is entered under a key."""
         return self._ids.get(key) == rid
 
     def count(self, low: bytes, high: bytes) -> int:
-        """Return how many entries lie between two bounds, at most: no tree is made for this."""
+        """Return an upper bound on the entries in a range, without building the tree."""
         if self._tree is None:
             return int(low in self._ids) if high[:-1] == low else len(self._ids)
         return super().count(low, high)
@@ -392,14 +381,12 @@ class IdIndex(Index):
 def duplicate_key_error(
     ns: str, index: Index, doc: Document, key: bytes | None = None
 ) -> MongoError:
-    """Make MongoDB's 11000 for a document that another one stands in the way of.
+    """Return MongoDB's DuplicateKey (11000) error.
 
     Args:
-        ns: Namespace of the collection.
-        index: The unique index.
-        doc: The document that was to be written.
-        key: Which of its keys is taken; None when it has but one.
-
+        index: The unique index that was violated.
+        doc: The rejected document.
+        key: The duplicate key; may be None if the document has only one.
     """
     value = _key_value(index, doc, key)
     extra: dict[str, Any] = {"keyPattern": dict(index.key_pattern), "keyValue": value}
@@ -416,7 +403,7 @@ def duplicate_key_error(
 
 
 def _key_value(index: Index, doc: Document, key: bytes | None) -> Document:
-    """Return the values that make a key: of an array the element that is in it."""
+    """Return the field values that produced a key, picking the matching element of an array."""
     value: Document = {}
     at = 0
     for name, direction in index.key_pattern.items():
@@ -433,7 +420,7 @@ def _key_value(index: Index, doc: Document, key: bytes | None) -> Document:
 
 
 def _first_value(doc: Any, path: str) -> Any:
-    """Return a value at a path, the first array element's where arrays are in the way."""
+    """Return the value at a path, descending into the first matching element of each array."""
     value = doc
     for part in path.split("."):
         if type(value) is list:

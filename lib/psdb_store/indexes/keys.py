@@ -1,12 +1,12 @@
-"""From a document to the index keys it has: bytes that sort as the index does.
+"""Key generation for ascending, descending and hashed indexes.
 
-A key is the concatenation of one component per field of the key pattern: `order.key` of the
-value, turned round for a descending field. A missing field has null's key. An array on the way or
-at the end of a path gives one key for each element (multikey); an empty array at the end gives
-undefined's key. At most one array may be met, or the fields must meet the same one.
+A key is a byte string that sorts in index order. It concatenates one component per field of the key
+pattern: the value's `order.key`, inverted for a descending field. A missing field is indexed as
+null. An array anywhere on a path produces one key per element (multikey), and an empty array at the
+end of a path is indexed as undefined. All fields that traverse an array must traverse the same one.
 
-The common case, no array anywhere, is a flat loop; the first array sends the document through
-`_Expansion`, which follows MongoDB's documented rules, numeric path components included.
+Documents without arrays take a flat loop. The first array switches to `_Expansion`, which follows
+MongoDB's documented rules, including those for numeric path components.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from psdb_base.shard_hash import hash64
 from psdb_base.values import MISSING, UNDEFINED, Document
 
 MultikeyPaths: TypeAlias = tuple[int, ...]
-"""Per field of the pattern a bit mask: bit n is set when component n of the path is an array."""
+"""One bit mask per indexed field: bit n is set if component n of its path is an array."""
 
 KeyMaker: TypeAlias = Callable[[Document], tuple[list[bytes], MultikeyPaths | None]]
-"""Document to its keys (without repetition) and, when an array was met, where."""
+"""Maps a document to its distinct keys, and its multikey paths if it has any."""
 
 NULL_KEY: Final = key(None)
 _NO_POSITION: Final = (MISSING, ())
@@ -35,13 +35,11 @@ _HASHED_ARRAY: Final = 16766
 
 
 def component(value: Any, direction: Any, collation: Collation | None) -> bytes:
-    """Return the bytes of one field's value in a key of that field's direction.
+    """Encode one field's value as a key component.
 
     Args:
-        value: The field's value; `MISSING` counts as null.
-        direction: The pattern's value: a number (negative: descending) or `"hashed"`.
-        collation: The index's collation.
-
+        value: The field's value; `MISSING` is encoded as null.
+        direction: The value in the key pattern: a number (negative is descending) or `"hashed"`.
     """
     if value is MISSING:
         value = None
@@ -54,17 +52,16 @@ def component(value: Any, direction: Any, collation: Collation | None) -> bytes:
 
 
 def sign_of(direction: Any) -> int:
-    """Return 1 or -1 for a number of any kind in a key pattern."""
+    """Return 1 or -1 for a key pattern value of any numeric type."""
     return -1 if float(str(direction)) < 0 else 1
 
 
 def is_descending(direction: Any) -> bool:
-    """Tell whether a key pattern's value means from high to low."""
     return type(direction) is not str and sign_of(direction) < 0
 
 
 def make_plain(pattern: dict[str, Any], collation: Collation | None, *, sparse: bool) -> KeyMaker:
-    """Make the key function of an ordinary (ascending, descending, hashed) key pattern."""
+    """Return the key generator for a pattern of ascending, descending and hashed fields."""
     names = list(pattern)
     directions = list(pattern.values())
     if len(names) == 1 and "." not in names[0] and directions[0] != "hashed":
@@ -101,7 +98,7 @@ def make_plain(pattern: dict[str, Any], collation: Collation | None, *, sparse: 
 
 
 def _single(name: str, direction: Any, collation: Collation | None, sparse: bool) -> KeyMaker:
-    """Make the key function of one top-level field, by far the most frequent kind."""
+    """Return the key generator for a single top-level field, by far the most common case."""
     down = direction < 0
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
@@ -123,7 +120,7 @@ def _single(name: str, direction: Any, collation: Collation | None, sparse: bool
 
 
 class _Expansion:
-    """Key generation of one pattern where arrays are met."""
+    """Key generation for documents that have arrays on indexed paths."""
 
     def __init__(
         self,
@@ -141,7 +138,7 @@ class _Expansion:
         self._sparse = sparse
 
     def run(self, doc: Document) -> tuple[list[bytes], MultikeyPaths]:
-        """Return the keys, each once, and the multikey paths."""
+        """Return the distinct keys and the multikey paths."""
         count = len(self._paths)
         masks = [0] * count
         keys: dict[bytes, None] = {}
@@ -160,18 +157,17 @@ class _Expansion:
         masks: list[int],
         keys: dict[bytes, None],
     ) -> None:
-        """Extract what `rest` still asks of `obj`, then fan out over the array met, if any.
+        """Resolve the remaining paths in `obj`, then recurse over the array found, if any.
 
         Args:
-            obj: A document, or anything else where nothing can be extracted.
-            rest: Per field the path left, () when its value is fixed.
-            fixed: Per field the value extracted.
-            found: Per field whether there was a value.
-            positions: Per field the value that an array position on the way named, and the
-                path left after it.
-            masks: Multikey paths, filled in.
-            keys: The keys, filled in.
-
+            obj: A document. Any other value resolves no path.
+            rest: For each field, the remaining path; () once its value is known.
+            fixed: For each field, the value extracted so far.
+            found: For each field, whether a value was present.
+            positions: For each field, the array element selected by a numeric path component, and
+                the path after that component.
+            masks: Output: the multikey paths.
+            keys: Output: the keys.
         """
         rest, fixed, found = list(rest), list(fixed), list(found)
         array: list[Any] | None = None
@@ -187,7 +183,7 @@ class _Expansion:
                 fixed[at], found[at] = value, True
                 continue
             if by_position and not left:
-                fixed[at], found[at] = value, True  # one value: an array within an array
+                fixed[at], found[at] = value, True  # a nested array is a single value
                 continue
             if array is not None and value is not array:
                 first, second = self._array_name(fields[0], rest), self._array_name(at, rest)
@@ -211,7 +207,7 @@ class _Expansion:
             self._fan_out(array, fields, rest, fixed, found, masks, keys)
 
     def _array_name(self, at: int, rest: list[tuple[str, ...]]) -> str:
-        """Return the last name of the path that led to an array."""
+        """Return the path component at which an array was found."""
         return self._paths[at][len(self._paths[at]) - len(rest[at]) - 1]
 
     def _fan_out(
@@ -246,7 +242,7 @@ class _Expansion:
             self._expand(element, rest, branch, there, positions, masks, keys)
 
     def _position(self, array: list[Any], parts: tuple[str, ...]) -> tuple[Any, tuple[str, ...]]:
-        """Resolve a numeric first component against the array itself."""
+        """Resolve a numeric first path component as an index into the array."""
         position = array_index(parts[0]) if parts else None
         if position is None or position >= len(array):
             return _NO_POSITION
@@ -255,7 +251,7 @@ class _Expansion:
     def _next(
         self, obj: Any, parts: tuple[str, ...], position: tuple[Any, tuple[str, ...]], at: int
     ) -> tuple[Any, tuple[str, ...], bool]:
-        """Return value, path left, and whether an array position named the value."""
+        """Return the value, the remaining path, and whether an array index selected the value."""
         has_field = type(obj) is dict and parts[0] in obj
         value, left = position
         if value is not MISSING:

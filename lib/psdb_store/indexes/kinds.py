@@ -1,4 +1,4 @@
-"""The kinds of index: which key function each has."""
+"""The table of index types, and the construction of an index from its specification."""
 
 from __future__ import annotations
 
@@ -19,12 +19,11 @@ from psdb_store.records.collection import Collection
 
 
 class Kind(Struct, frozen=True):
-    """A kind of index.
+    """An index type.
 
     Attributes:
-        make: Makes the key function from a normalized specification.
-        ordered: A range of its entries is a range of values, so bounds and sorts may use it.
-
+        make: Creates the key generator from a normalized specification.
+        ordered: Whether entries sort by value, so that range bounds and sorts can use the index.
     """
 
     make: Callable[[Document, Collation | None], KeyMaker]
@@ -39,7 +38,7 @@ def _plain(spec: Document, collation: Collation | None) -> KeyMaker:
 
 
 def _lazy(module: str, name: str) -> Callable[[Document, Collation | None], KeyMaker]:
-    """Return a maker whose module is imported when it is first needed."""
+    """Return a key generator factory that imports its module on first use."""
 
     def make(spec: Document, collation: Collation | None) -> KeyMaker:
         maker = getattr(import_module(f"psdb_store.indexes.{module}"), name)
@@ -60,10 +59,10 @@ KINDS: Final[dict[str, Kind]] = {
 
 
 def make_index(c: Collection, spec: Document, since_ms: int) -> Index:
-    """Make an empty index of a collection from a normalized specification.
+    """Create an empty index from a normalized specification.
 
-    Raises MongoError 238 for a collation that is not implemented, 67 for a partial filter that is
-    not allowed.
+    Raises NotImplemented (238) for an unsupported collation, or CannotCreateIndex (67) for an
+    invalid partial filter.
     """
     name = index_kind(spec["key"])
     make = KINDS[name].make
@@ -77,7 +76,7 @@ def make_index(c: Collection, spec: Document, since_ms: int) -> Index:
 
 
 def compile_partial(spec: Document, collation: Collation | None = None) -> Any:
-    """Compile the filter of a partial index; MongoError 67 for one that may not be."""
+    """Compile a partial index's filter. Raises CannotCreateIndex (67) if it is not allowed."""
     from psdb_query.context import CompileContext
     from psdb_query.filters import compile_filter
     from psdb_store.indexes.partial import check_partial

@@ -1,4 +1,4 @@
-"""What a write does to the indexes: all keys are computed and checked before one is entered."""
+"""Index maintenance for writes. All keys are computed and checked before any index changes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from psdb_store.records.collection import Collection
 def plan_keys(
     c: Collection, doc: Document, rid: int
 ) -> list[tuple[Index, list[bytes], MultikeyPaths | None]]:
-    """Compute a new document's keys in every index, and check that it may have them."""
+    """Compute a new document's keys for every secondary index and check the constraints."""
     planned = []
     for index in c.secondary:
         if not index.ready:
@@ -35,7 +35,7 @@ def plan_keys(
 def plan_change(
     c: Collection, old_doc: Document, doc: Document, rid: int
 ) -> list[tuple[Index, list[bytes], list[bytes], MultikeyPaths | None]]:
-    """Compute which keys of every index go and come when a document changes."""
+    """Compute the keys that an update removes from and adds to each secondary index."""
     planned = []
     for index in c.secondary:
         if not index.ready:
@@ -62,7 +62,7 @@ def plan_change(
 
 
 def enter_all(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
-    """Enter new documents; False, with nothing done, when an index refuses one."""
+    """Index a batch of new documents. Return False, changing nothing, if any is rejected."""
     try:
         planned = [(index, *index.entries_of(docs, rids)) for index in indexes]
     except MongoError:

@@ -1,4 +1,4 @@
-"""Which filters a partial index may have."""
+"""Validation of the filter expression of a partial index."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ _CODES: Final[dict[type, int]] = {
 
 
 def check_partial(node: Any) -> None:
-    """Raise 67 unless the filter is made of $and, $or, comparisons, $in, $exists: true, $type."""
+    """Raise if a filter uses an operator that partial indexes do not support.
+
+    The supported ones are `$and`, `$or`, comparisons, `$in` without regular expressions, `$exists:
+    true`, `$type`, `$geoWithin` and `$geoIntersects`. The error is normally CannotCreateIndex (67).
+    """
     pending = [node]
     while pending:
         current = pending.pop()

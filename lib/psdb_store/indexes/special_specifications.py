@@ -1,4 +1,4 @@
-"""Specifications of text, 2dsphere and 2d indexes: their options, and the form that is kept."""
+"""Validation and normalization of text, 2dsphere and 2d index specifications."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def _refuse(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
 
 
 def settle(spec: Document, kind: str) -> Document:
-    """Return a specification of a kind with everything that the kind adds to it.
+    """Validate a specification and add the defaults of its index type. Idempotent.
 
-    A settled one stays as it is. Raises MongoError 67 and others, as MongoDB.
+    Raises CannotCreateIndex (67) and other errors, as MongoDB does.
     """
     plugins = {value for value in spec["key"].values() if type(value) is str}
     if len(plugins) > 1:

@@ -1,7 +1,7 @@
-"""Index specifications: what is legal, what is the same, what conflicts.
+"""Index specifications: validation, normalization, and detection of duplicates and conflicts.
 
-Codes and messages are MongoDB's. A specification is kept as `listIndexes` shows it: `v`, `key`,
-`name`, then the options given.
+Error codes and messages are MongoDB's. The normalized form is the one that `listIndexes` shows:
+`v`, `key`, `name`, then the given options.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ PLUGINS: Final[dict[str, str]] = {
     "hashed": "hashed",
     "text": "text",
 }
-"""Strings that a key pattern may hold as values, and the kind each makes."""
+"""Maps the strings allowed as key pattern values to index types."""
 
 
 def _is_bool(value: Any) -> bool:
@@ -67,7 +67,7 @@ _OPTIONS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "collation": ("object", _is_object),
     "default_language": ("string", _is_string),
     "dropDups": ("bool", _is_bool),
-    "expireAfterSeconds": ("number", lambda _value: True),  # `_check_expiry` looks at it
+    "expireAfterSeconds": ("number", lambda _value: True),  # see `_check_expiry`
     "finestIndexedLevel": ("number", _is_number),
     "hidden": ("boolean", lambda value: type(value) is bool),
     "key": ("object", _is_object),
@@ -79,14 +79,14 @@ _OPTIONS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "partialFilterExpression": ("object", _is_object),
     "prepareUnique": ("bool", _is_bool),
     "sparse": ("bool", _is_bool),
-    "storageEngine": ("object", lambda _value: True),  # `_check_engine` looks at it
+    "storageEngine": ("object", lambda _value: True),  # see `_check_engine`
     "textIndexVersion": ("number", _is_number),
     "unique": ("bool", _is_bool),
     "v": ("number", _is_number),
     "weights": ("object", lambda value: type(value) in (dict, list, str)),
-    "wildcardProjection": ("object", lambda _value: True),  # `_check_kind` looks at it
+    "wildcardProjection": ("object", lambda _value: True),  # see `_check_kind`
 }
-"""Every field a specification may have: its type in words and the test for it."""
+"""The allowed fields of a specification, each with its type name and type check."""
 
 _NO_ENGINE: Final[Document] = {"wiredTiger": {}}
 _NOT_CLUSTERED: Final = 6492800
@@ -99,7 +99,7 @@ _KINDS: Final = {
     "min": "2d",
     "textIndexVersion": "text",
 }
-"""Options that one kind of index has; others leave them out."""
+"""Options specific to one index type. They are dropped from specifications of other types."""
 
 _ID_OPTIONS: Final = frozenset(("clustered", "collation", "key", "name", "ns", "v"))
 _DROPPED: Final = frozenset(("dropDups", "ns"))
@@ -115,16 +115,16 @@ def _refuse(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
 def check(
     spec: Document, collection_collation: Document | None = None, *, ignore_unknown: bool = False
 ) -> Document:
-    """Check an index specification and return the form in which it is kept.
+    """Validate an index specification and return its normalized form. Idempotent.
 
     Args:
-        spec: As a client sent it, with `key` and `name`; a form already checked stays as it is.
-        collection_collation: The collection's default, taken over where the index names none.
-        ignore_unknown: Leave unknown options out instead of refusing them.
+        spec: The specification as the client sent it, with `key` and `name`.
+        collection_collation: The collection's default, inherited if the index has no collation.
+        ignore_unknown: Drop unknown options instead of rejecting them.
 
     Raises:
-        MongoError: 9, 14, 67, 197 and others, as MongoDB.
-
+        MongoError: FailedToParse (9), TypeMismatch (14), CannotCreateIndex (67),
+            InvalidIndexSpecificationOption (197) and others, as MongoDB does.
     """
     if ignore_unknown:
         spec = {name: value for name, value in spec.items() if name in _OPTIONS}
@@ -178,17 +178,17 @@ def _settle_collation(result: Document, collection_collation: Document | None, k
 
 
 def is_true(value: Any) -> bool:
-    """Tell whether a bool or number given for a flag means yes."""
+    """Return the truth value of a flag given as a bool or a number."""
     return bool(value != 0) if type(value) is not Decimal128 else value.to_decimal() != 0
 
 
 def is_id_pattern(key: Any) -> bool:
-    """Tell whether a key pattern is that of the `_id_` index."""
+    """Return whether a key pattern is `{_id: 1}`."""
     return list(key) == ["_id"] and type(key["_id"]) in _NUMBERS and order.equal(key["_id"], 1)
 
 
 def index_kind(key: Document) -> str:
-    """Return the row of the kind table that a key pattern asks for."""
+    """Return the index type of a key pattern, as a key of `kinds.KINDS`."""
     kind = "btree"
     for name, value in key.items():
         if name == "$**" or name.endswith(".$**"):
@@ -244,7 +244,7 @@ def _check_engine(options: Any) -> None:
 
 
 def _check_kind(spec: Document, kind: str) -> None:
-    """Raise 67 and 2 for options that only another kind of index has, and for kinds mixed."""
+    """Reject mixed index types, and options that belong to a different type."""
     wild = [name for name in spec["key"] if name == "$**" or name.endswith(".$**")]
     if kind == "text" and any(spec["key"][name] != "text" for name in wild):
         raise _refuse("Can't use more than one index plugin for a single index.")
@@ -277,7 +277,7 @@ def _article(words: str) -> str:
 
 def _check_id(spec: Document) -> None:
     allowed = _ID_OPTIONS | _DROPPED | {"background"}
-    if spec.get("clustered"):  # as listIndexes shows the index of a clustered collection
+    if spec.get("clustered"):  # listIndexes shows a clustered index as unique
         allowed |= {"unique"}
     for name in spec:
         if name not in allowed:
@@ -306,7 +306,7 @@ def _check_key(key: Document, spec: Document) -> None:
 
 
 def _is_opposite(value: Any) -> bool:
-    """Tell whether a direction is -1: there is one index on `_id`, and it ascends."""
+    """Return whether a direction is -1, which is not allowed for an index on `_id` alone."""
     return type(value) in _NUMBERS and order.equal(value, -1)
 
 
@@ -391,7 +391,7 @@ def _check_expiry(spec: Document) -> None:
             f"'{type_name(seconds)}'. Index spec: {text_of(spec)}"
         )
     number = float(seconds.to_decimal()) if type(seconds) is Decimal128 else float(seconds)
-    if len(spec["key"]) - ("_fts" in spec["key"]) > 1:  # one text field makes two
+    if len(spec["key"]) - ("_fts" in spec["key"]) > 1:  # `_fts` and `_ftsx` count as one field
         raise _refuse(
             "TTL indexes are single-field indexes, compound indexes do not support TTL. "
             f"Index spec: {text_of(spec)}"
@@ -408,27 +408,26 @@ def _check_expiry(spec: Document) -> None:
         )
 
 
-# What is the same and what conflicts
+# -- duplicates and conflicts
+# ------------------------------------------------------------------------
 
 
 def exists(c: Collection, spec: Document) -> bool:
-    """Tell whether a collection has the index that a checked specification describes.
+    """Return whether a collection already has the index with this normalized specification.
 
-    Raises MongoError 85, 86, 67 as `same_or_conflict`.
+    Raises like `same_or_conflict`.
     """
     return same_or_conflict([index.spec for index in c.indexes.values()], spec) is not None
 
 
 def same_or_conflict(existing: Iterable[Document], spec: Document) -> str | None:
-    """Return the name of an existing index that `spec` repeats, None when `spec` is new.
+    """Return the name of the existing index identical to `spec`, or None if `spec` is new.
 
-    Args:
-        existing: Normalized specifications of the collection's indexes.
-        spec: A normalized specification.
+    All specifications must be normalized.
 
     Raises:
-        MongoError: 85 IndexOptionsConflict, 86 IndexKeySpecsConflict, 67 for too many indexes.
-
+        MongoError: IndexOptionsConflict (85), IndexKeySpecsConflict (86), or CannotCreateIndex (67)
+            if the collection has too many indexes.
     """
     present = list(existing)
     for other in present:
@@ -475,7 +474,7 @@ def _same_name(other: Document, spec: Document) -> str:
 
 
 def _signature(spec: Document) -> bytes:
-    """Key of what tells one index from another besides its name."""
+    """Return a comparison key of the properties, other than its name, that identify an index."""
     return order.key(
         {
             "key": [{name: value} for name, value in spec["key"].items()],
@@ -488,7 +487,7 @@ def _signature(spec: Document) -> bytes:
 
 
 def _conditions(expression: Document) -> list[Any]:
-    """Return the conditions of a partial index in one order, however they are written."""
+    """Return the conditions of a partial filter in canonical form and order."""
     found: list[Any] = []
     for name, value in expression.items():
         if name == "$and":
@@ -503,7 +502,7 @@ def _conditions(expression: Document) -> list[Any]:
 
 
 def _options(spec: Document) -> bytes:
-    """Key of the other options that must agree."""
+    """Return a comparison key of the remaining options that must match."""
     ignored = (
         "v",
         "key",

@@ -1,7 +1,7 @@
-"""Text indexes: an entry for every term of a document, with the term's score.
+"""Key generation for text indexes: one entry per term of a document.
 
-A key is the components of the fields before the text fields, the term, its score (a double), and
-the components of the fields behind. A document without any term has no entry.
+A key consists of the components of the fields before the text fields, the term, its score (a
+double), and the components of the fields after them. A document with no terms has no entries.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _TOO_MANY_TERMS: Final = 16732
 
 
 def fields_of_text(spec: Document) -> TextFields:
-    """Return what a text index's specification says of its texts."""
+    """Return the weights and language settings of a text index specification."""
     language = find_language(spec["default_language"], int(spec["textIndexVersion"]))
     assert language is not None
     weights = {name: float(str(weight)) for name, weight in spec["weights"].items()}
@@ -30,7 +30,7 @@ def fields_of_text(spec: Document) -> TextFields:
 
 
 def make_text(spec: Document, collation: Collation | None) -> KeyMaker:  # noqa: ARG001
-    """Make the key function of a text index."""
+    """Return the key generator of a text index."""
     fields = fields_of_text(spec)
     names = list(spec["key"])
     at = names.index(TERM)

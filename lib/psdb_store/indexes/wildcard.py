@@ -1,9 +1,9 @@
-"""Wildcard indexes: an entry for every path that a document has.
+"""Key generation for wildcard indexes: one entry per path and value in a document.
 
-The wildcard's part of a key is the key of the path (a string, without array positions), then the
-key of the value there. An object that is empty, an array within an array and every scalar are
-values; an empty array is undefined. In a compound index the other fields' components stand
-before and behind, and a document without any path under the wildcard has null for both parts.
+The wildcard component is the key of the path (a string without array indexes) followed by the key
+of the value. Scalars, empty objects and nested arrays are values; an empty array is indexed as
+undefined. In a compound index the other fields' components come before and after it, and a document
+with no path under the wildcard has null for both the path and the value.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from psdb_store.indexes.wildcard_specifications import projected_paths
 
 
 def make_wildcard(spec: Document, collation: Collation | None) -> KeyMaker:
-    """Make the key function of a wildcard index, compound or not."""
+    """Return the key generator of a simple or compound wildcard index."""
     names = list(spec["key"])
     at = next(i for i, name in enumerate(names) if name == "$**" or name.endswith(".$**"))
     root = names[at][: -len(".$**")] if names[at] != "$**" else ""
@@ -65,18 +65,18 @@ def _note(
 
 
 class _Shape:
-    """Which paths a wildcard covers."""
+    """The set of paths that a wildcard index covers."""
 
     def __init__(self, root: str, projection: Document | None) -> None:
         self._root = root
         paths = projected_paths(projection or {})
         self._id = paths.pop("_id", False)
         self._listed = list(paths)
-        # `{_id: true}` alone is an inclusion of nothing else.
+        # `{_id: true}` on its own is an inclusion projection.
         self._include = any(paths.values()) or (self._id and not paths)
 
     def collect(self, doc: Document, note: Any) -> bool:
-        """Call `note(path, value)` for every covered leaf; tell whether an array was met."""
+        """Call `note(path, value)` for every covered leaf; return whether an array was found."""
         met = False
         stack: list[tuple[str, Any, bool]] = [("", doc, False)]
         while stack:
@@ -96,7 +96,7 @@ class _Shape:
         return met
 
     def _leads_to(self, path: str) -> bool:
-        """Tell whether the path is covered or some path below it may be."""
+        """Return whether the path, or possibly a path below it, is covered."""
         if self._covers(path):
             return True
         below = f"{path}."

@@ -1,7 +1,7 @@
-"""Specifications of wildcard indexes: which fields and projections go together.
+"""Validation of the key pattern and `wildcardProjection` of a wildcard index.
 
-In a compound index no regular field may lie under the wildcard, or the projection has to leave
-it out (manual: "Wildcard Index Restrictions"); the codes are MongoDB's.
+In a compound index a regular field must not be covered by the wildcard, unless the projection
+excludes it (see "Wildcard Index Restrictions" in MongoDB's manual). The error codes are MongoDB's.
 """
 
 from __future__ import annotations
@@ -27,12 +27,11 @@ _PLAIN: Final = (bool, int, float, Int64, Decimal128)
 
 
 def check_wildcard(key: Document, projection: Document | None) -> None:
-    """Check the key pattern of a wildcard index and its `wildcardProjection`.
+    """Validate the key pattern and projection of a wildcard index.
 
     Raises:
-        MongoError: 9, 67, 31249, 31253, 31254, 51271, 7246200, 7246201, 7246204, 7246208 to
-            7246211.
-
+        MongoError: FailedToParse (9), CannotCreateIndex (67), an error from compiling the
+            projection, or one of the location codes defined in this module.
     """
     wild = [name for name in key if name == "$**" or name.endswith(".$**")]
     if len(wild) > 1:
@@ -56,7 +55,7 @@ def check_wildcard(key: Document, projection: Document | None) -> None:
 
 
 def projected_paths(projection: Document) -> dict[str, bool]:
-    """Return the paths of a `wildcardProjection`, nested ones dotted, and whether they are in."""
+    """Flatten a `wildcardProjection` to a mapping from dotted path to whether it is included."""
     paths: dict[str, bool] = {}
     for name, value in projection.items():
         if type(value) is dict:
@@ -113,9 +112,9 @@ def _check_values(projection: Document) -> None:
 
 
 def _check_left_out(regular: list[str], projection: Document) -> None:
-    """Raise when a regular field of a compound index is under the wildcard all the same.
+    """Raise if the projection leaves a regular field of a compound index under the wildcard.
 
-    A document in the projection counts as a path that is in, whatever it says.
+    A nested document in the projection counts as an included path, whatever it contains.
     """
     paths = {name: type(value) is dict or bool(value) for name, value in projection.items()}
     with_id = paths.pop("_id", None)

@@ -1,1 +1,4 @@
-"""The log on disk: lines, segments, recovery, applying entries, term and vote."""
+"""The write-ahead log (journal), which is also the Raft log and the oplog.
+
+This package holds its format, writing, reading, crash recovery and replay, and the Raft hard state.
+"""

@@ -1,15 +1,14 @@
-"""Applying log entries: the one road from the log's lines back to records.
+"""The log applier: the only code that replays log entries into the in-memory state.
 
-Whatever has lines and not yet their effects goes here: a start (a member that receives its own
-log), a member that receives its leader's, and one that has won an election and applies the rest,
-not committed yet. What must stay true:
+It is used by recovery at startup, by followers, and by a newly elected leader, which also applies
+the uncommitted end of its log. Invariants:
 
-- entries are applied in the order of the log, each once, and what undoes each is kept until it is
-  committed: a leader's own writes are undone in the same way (`versions`);
-- an entry's kind is looked at before its effects: one that cannot be carried out here is refused
-  whole, before anything of it is applied;
-- catalog changes, and what becomes of prepared transactions, take effect when their entry is
-  committed, never before.
+- Entries are applied once each, in log order. Undo information is kept until an entry is committed,
+  exactly as for a leader's own writes (see `mvcc`).
+- An entry's kind is checked first, so an entry of an unknown kind is rejected before any of its
+  effects are applied.
+- Catalog changes and the outcomes of prepared transactions take effect when their entry is
+  committed, never earlier.
 """
 
 from __future__ import annotations
@@ -41,20 +40,21 @@ from psdb_store.transactions.prepared import KINDS, PreparedTransactions
 from psdb_world.hybrid_clock import number_of
 
 APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
-"""Kinds of entries whose effects hold as soon as the entry is there. Those of a `prepare` wait for
-its `commit` or `abort`."""
+"""The kinds of entries that do not belong to prepared transactions.
+
+The effects of a `prepare` wait for its `commit` or `abort`.
+"""
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _KIND_AND_PLACE: Final = itemgetter("op", "ui")
 
 
 class Applier:
-    """Applies a log to a state that holds all before it; keeps the entries not applied yet.
+    """Queues log entries and applies them in order.
 
     Attributes:
-        applied: Position of the last entry that is applied.
-        last_time: Cluster time of the last entry applied here.
-        effects: How many were applied, by their kind in the log.
-
+        applied: Position of the last applied entry.
+        last_time: Cluster time of the last entry that this applier applied.
+        effects: Number of applied effects, by `op`.
     """
 
     def __init__(
@@ -77,17 +77,17 @@ class Applier:
         return len(self._lines)
 
     def add(self, line: bytes) -> None:
-        """Take in the next entry's line."""
+        """Queue the line of the next entry."""
         self._lines.append(line)
 
     def rollback(self, undone: list[TailEntry]) -> None:
-        """Take in entries that were applied and undone (oldest first): they stay in the log."""
+        """Requeue entries, oldest first, that were undone in memory but remain in the log."""
         if undone:
             self._lines.extendleft(reversed([entry.line for entry in undone]))
             self.applied = undone[0].before
 
     def next_build(self, index: int) -> int | None:
-        """Index of the next entry up to `index` that brings a finished index, None without one."""
+        """Return the position of the next queued entry up to `index` that creates an index."""
         for place, line in enumerate(self._lines, self.applied.index + 1):
             if place > index:
                 return None
@@ -96,7 +96,10 @@ class Applier:
         return None
 
     async def prepare_build(self, slice_documents: int) -> None:
-        """Build the indexes that the next entry brings, in slices; nothing is applied meanwhile."""
+        """Build, in batches, the indexes that the next entry creates.
+
+        No entry may be applied until this returns.
+        """
         body = _parse(self._lines[0])
         built: dict[bytes, Index] = {}
         for effect in _new_indexes(body):
@@ -115,7 +118,7 @@ class Applier:
         self._built = body["index"], built
 
     def drop_above(self, index: int) -> Position:
-        """Forget entries above `index` that are not applied; return the position that is left."""
+        """Discard the queued entries after `index`; return the new end position."""
         while self._lines and self.applied.index + len(self._lines) > index:
             self._lines.pop()
         if not self._lines:
@@ -124,20 +127,19 @@ class Applier:
         return Position(entry_index(last), entry_term(last), line_hash(last))
 
     def apply_to(self, index: int, settle: Callable[[int], None]) -> Iterator[TailEntry]:
-        """Apply the entries up to `index` to memory one by one; yield what undoes each.
+        """Apply the entries up to `index`, yielding the undo information of each.
 
         Args:
-            index: The last entry to apply.
-            settle: Called before each with the commit index its leader knew: catalog changes up
-                to there have to be in effect, since the entry may rely on them.
-
+            settle: Called before each entry with the commit index recorded in it. It must apply the
+                catalog changes up to that index, because the entry may depend on them.
         """
         while self._lines and self.applied.index < index:
             line = self._lines.popleft()
             body = _parse(line)
             settle(min(body["commit"], self.applied.index))
             entry = self._apply(line, body)
-            # The journal has checked the chain: the next line tells this one's hash.
+            # The journal verified the hash chain, so this line's hash can be read from the next
+            # line.
             link = entry_previous(self._lines[0]) if self._lines else line_hash(line)
             self.applied = Position(body["index"], body["term"], link)
             yield entry
@@ -176,7 +178,7 @@ class Applier:
         return entry
 
     def _change(self, changes: list[dict[str, Any]], wall_ms: int) -> None:
-        """Make catalog changes take effect; a new index is filled at once."""
+        """Apply catalog changes. A new index is built synchronously unless it was prebuilt."""
         for effect in changes:
             uuid = bytes.fromhex(effect["ui"])
             change = from_json(effect["o"])

@@ -1,4 +1,4 @@
-"""Who waits for entries of the log to be committed."""
+"""The tasks that are waiting for log entries to be committed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from psdb_base.errors import MongoError
 
 
 class CommitWaiters:
-    """Futures by log index. Each is told once: its entry is committed, or will not be here."""
+    """Futures keyed by log index. Each resolves when its entry commits, or fails if interrupted."""
 
     __slots__ = ("_waiting",)
 
@@ -16,13 +16,13 @@ class CommitWaiters:
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
 
     def add(self, index: int) -> asyncio.Future[None]:
-        """Return what is done when the log is committed up to `index`."""
+        """Return a future that resolves when the log is committed up to `index`."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append((index, waiter))
         return waiter
 
     def committed(self, index: int) -> None:
-        """Let those go on who wait for entries up to `index`."""
+        """Wake the waiters for entries up to `index`."""
         if not self._waiting:
             return
         waiting, self._waiting = self._waiting, []
@@ -33,7 +33,7 @@ class CommitWaiters:
                 waiter[1].set_result(None)
 
     def interrupt(self, index: int, error: MongoError) -> None:
-        """Tell those who wait for entries above `index` that these will not be committed here."""
+        """Fail the waiters for entries after `index`, which this member will not commit."""
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
             if waiter[0] <= index:

@@ -1,7 +1,8 @@
-"""How the log says what happened to a record; `entry` names the fields.
+"""Encoding of inserts, updates and deletes as log effects. `entry` documents the fields.
 
-A member whose set still has members that read nothing else writes the first format: there an
-update is a diff or the whole document, whichever is smaller, and a key is an `_id`.
+Entry format 1 is written as long as a member of the replica set supports nothing newer. In that
+format an update is a diff or the whole document, whichever is smaller, and the document key is only
+`_id`.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from psdb_base.values import Document
 from psdb_store.records.collection import Collection
 
 _DIFF_WORTHWHILE_BYTES: Final = 128
-"""In the first format smaller documents are logged whole: a diff with its key is no smaller."""
+"""Format 1 logs smaller documents whole, since a diff plus its key would be no smaller."""
 
 
 def key_line(pattern: KeyPattern | None, doc: Document) -> bytes:
-    """Write what names a document: the shard key's fields, then `_id`."""
+    """Encode the document key: the shard key fields, then `_id`."""
     if pattern is None:
         identifier = doc.get("_id")
         if type(identifier) is ObjectId:
@@ -40,7 +41,7 @@ def key_line(pattern: KeyPattern | None, doc: Document) -> bytes:
 def inserted(
     c: Collection, rid: int, line: bytes, pattern: KeyPattern | None, doc: Document, *, upsert: bool
 ) -> bytes:
-    """Say that a record is new in a sharded collection, or by an update that found nothing."""
+    """Encode an insert into a sharded collection, or an insert made by an upsert."""
     key = b"" if pattern is None else b'"k":%b,' % key_line(pattern, doc)
     return b'%b%d,%b"o":%b%b}' % (
         c.log_insert,
@@ -54,7 +55,7 @@ def inserted(
 def all_inserted(
     c: Collection, docs: list[Document], lines: list[bytes], pattern: KeyPattern | None
 ) -> list[bytes]:
-    """Say that plain documents, given with their JSON, are new under the next numbers."""
+    """Encode the inserts of plain documents, given with their JSON, under the next record ids."""
     head, rids = c.log_insert.replace(b"%", b"%%"), count(c.next_rid)
     if pattern is None:
         return list(map((head + b'%d,"o":%b}').__mod__, zip(rids, lines, strict=False)))
@@ -73,19 +74,14 @@ def updated(
     kind: str,
     along: Along | None = None,
 ) -> tuple[bytes, bytes]:
-    """Say how a document was changed, or what it was replaced by.
+    """Encode an update. Returns the JSON of the diff or document, and the effect.
 
     Args:
-        c: The collection.
-        rid: Number of the record.
-        key: What names the document now.
+        key: The encoded key of the new document.
         raw, doc: The new document.
-        old_doc: The one before.
-        kind: `operators` are always logged as what they changed, a `replacement` always whole, a
-            `pipeline` as whichever is smaller.
-        along: Tells where operators have written.
-
-    Returns the JSON of the diff or of the document, and the effect.
+        kind: `operators` is always logged as a diff, `replacement` always as the whole document,
+            and `pipeline` as whichever is smaller.
+        along: The paths that the update operators wrote.
     """
     if kind != "replacement":
         delta = differences.diff(old_doc, doc, along)
@@ -100,7 +96,7 @@ def updated(
 def updated_first(
     c: Collection, rid: int, raw: bytes, doc: Document, old_doc: Document
 ) -> tuple[bytes, bytes]:
-    """Say it in the first format."""
+    """Encode an update in entry format 1."""
     if len(raw) > _DIFF_WORTHWHILE_BYTES:
         delta = differences.diff(old_doc, doc)
         delta_raw = encode(delta)
@@ -113,10 +109,10 @@ def updated_first(
 
 
 def deleted(c: Collection, rid: int, key: bytes, by: str = "") -> bytes:
-    """Say that a record is gone; `by` where it was not who wrote the rest of the entry."""
+    """Encode a delete. `by` is set if its origin differs from that of the entry."""
     return b'%b%d,"k":%b%b}' % (c.log_delete, rid, key, b',"by":"%b"' % by.encode() if by else b"")
 
 
 def with_image(effect: bytes, raw: bytes, doc: Document) -> bytes:
-    """Add the document as it was before the effect; `raw` is its BSON."""
+    """Add the document's pre-image to an effect. `raw` is the BSON of the pre-image."""
     return b'%b,"before":%b}' % (effect[:-1], document_line(raw, doc))

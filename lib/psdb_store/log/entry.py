@@ -1,39 +1,39 @@
-"""Log entries: what a journal line says, how it is made and how it is read.
+"""The format of log entries, with their encoder and parser.
 
-There are three formats. The third has prepared transactions, the second says what has happened; the
-first had no `v`. Older ones are read for ever, and written while a member of the set reads nothing
-else.
+There are three formats. Format 1 has no `v` field, format 2 adds the detail that change streams
+need, and format 3 adds prepared transactions. Older formats remain readable, and are written as
+long as a member of the replica set supports nothing newer.
 
-The fields of a line, in this order, after the checksum (see `lines` and `segments`):
+After the checksum (see `lines` and `segments`) an entry has these fields, in this order:
 
 | field | meaning |
 |---|---|
-| `index`, `term` | place in the log; the leader's term |
-| `time` | cluster time, `{"$timestamp":{"t","i"}}`, strictly ascending |
-| `wall` | the leader's wall clock, ms since 1970 |
-| `commit` | the leader's commit index when it made the line |
-| `v` | 2 or 3; absent in the first format |
-| `kind` | `noop`, `config`, `write`, `catalog`; from 3 on `prepare`, `commit`, `abort` |
-| `by` | who wrote it: a user's command, `migration`, `rangeDeletion`, `ttl`; absent: the server |
-| `effects` | list, below |
-| `lsid`, `txnNumber`, `statements` | of a retryable write: id, number, `[first, last, result]`s |
-| `commitTime` | of a `commit`: the time at which its effects count, before its own |
-| `undecided` | time of the oldest `prepare` that had no decision before this entry; absent: none |
-| `previous` | hash of the entry line before |
+| `index`, `term` | log index; the leader's term |
+| `time` | cluster time, `{"$timestamp":{"t","i"}}`, strictly increasing |
+| `wall` | the leader's wall clock, in ms since 1970 |
+| `commit` | the leader's commit index when it created the entry |
+| `v` | 2 or 3; absent in format 1 |
+| `kind` | `noop`, `config`, `write`, `catalogue`; since format 3 `prepare`, `commit`, `abort` |
+| `by` | origin: a command name, `migration`, `rangeDeletion` or `ttl`; absent if internal |
+| `effects` | the list of changes, see below |
+| `lsid`, `txnNumber`, `statements` | retryable write: session, number, `[first, last, result]`s |
+| `commitTime` | `commit` only: the commit timestamp, which is earlier than `time` |
+| `undecided` | time of the oldest earlier `prepare` that is still undecided, if any |
+| `previous` | hash of the previous entry's line |
 
-An effect has `op`, `ns` (`db.collection`), `ui` (the collection's uuid, hex) and
+An effect has `op`, `ns` (`db.collection`), `ui` (the collection's UUID in hex) and, by `op`:
 
-- `op` `i`: `rid` (record number), `o` (the document); `k` where it is sharded, `upsert: true`;
-- `op` `u`: `rid`, `k` and either `diff` (it was changed) or `o` (it was replaced by this);
-- `op` `d`: `rid`, `k`;
-- `op` `c`: `o`, a catalog change, see `catalog`.
+- `i` (insert): `rid` (record id), `o` (the document), `k` if sharded, optionally `upsert: true`;
+- `u` (update): `rid`, `k`, and either `diff` or `o` (the replacement);
+- `d` (delete): `rid`, `k`;
+- `c` (catalog change): `o`, see `records.catalog`.
 
-`k` names the document: the shard key's fields, then `_id`. An effect has a `by` of its own where it
-was not who wrote the rest: `capped`. `before` is the document as it was, where the collection has
-`changeStreamPreAndPostImages`. `operation`, of a transaction that may have parts on other shards,
-is the cluster time at which the effect was staged, as a number: it orders the effects of all parts.
+`k` is the document key: the shard key fields, then `_id`. An effect has its own `by` if its origin
+differs from the entry's, as with `capped`. `before` is the pre-image, if the collection has
+`changeStreamPreAndPostImages`. In a transaction that may span shards, `operation` is the cluster
+time at which the effect was staged, as an integer; it orders the effects across shards.
 
-In the first format an update has `o`, or `k` and `diff`, whichever is smaller, and `k` is `{_id}`.
+In format 1 an update has either `o`, or `k` and `diff`, whichever is smaller, and `k` is `{_id}`.
 """
 
 from __future__ import annotations
@@ -54,15 +54,13 @@ from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
 
 
 class Effect(Struct, frozen=True):
-    """One change to one record, or one catalog change.
+    """One change to a record or to the catalog.
 
     Attributes:
         op: `i`, `u`, `d` or `c`.
-        ns: Namespace.
-        uuid: The collection's uuid, sixteen bytes.
+        uuid: The collection's UUID, 16 bytes.
         body: The effect as parsed JSON.
-        by: Who wrote it: a command, or one of the rest above; "" where nobody has said.
-
+        by: The origin (see the module docstring); "" if none is recorded.
     """
 
     op: str
@@ -73,34 +71,34 @@ class Effect(Struct, frozen=True):
 
     @property
     def rid(self) -> int:
-        """Number of the record; 0 for a catalog change."""
+        """The record id; 0 for a catalog change."""
         return int(self.body.get("rid", 0))
 
     @property
     def raw(self) -> bytes | None:
-        """BSON of the whole document (or catalog change), None where only a diff is known."""
+        """BSON of the whole document or catalog change; None if the effect has neither."""
         return raw_from_line(self.body["o"]) if "o" in self.body else None
 
     @property
     def document(self) -> Document | None:
-        """The whole document (or catalog change), None where only a diff is known."""
+        """The whole document or catalog change; None if the effect has neither."""
         return from_json(self.body["o"]) if "o" in self.body else None
 
     @property
     def diff(self) -> Document | None:
-        """What changed, for `psdb_base.diff.apply`; None where the whole document is given."""
+        """The diff, for `psdb_base.diff.apply`; None if the effect has none."""
         return from_json(self.body["diff"]) if "diff" in self.body else None
 
     @property
     def before(self) -> Document | None:
-        """The document before, None where it was not kept."""
+        """The pre-image; None if it was not logged."""
         return from_json(self.body["before"]) if "before" in self.body else None
 
     @property
     def document_key(self) -> Document:
-        """The fields that name the record: the shard key's, then `_id`. None of a catalog change.
+        """The shard key fields, then `_id`; empty for a catalog change.
 
-        Format 1 knows the `_id` only.
+        Format 1 records only `_id`.
         """
         if "k" in self.body:
             return from_json(self.body["k"])
@@ -112,12 +110,11 @@ class Effect(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class LogEntry:
-    """One entry of the log, read back.
+    """A parsed log entry.
 
     Attributes:
-        line: The line's bytes, without newline.
+        line: The stored line, without its newline.
         body: The line as parsed JSON.
-
     """
 
     line: bytes
@@ -125,17 +122,15 @@ class LogEntry:
 
     @classmethod
     def parse(cls, line: bytes) -> LogEntry:
-        """Read a verified line."""
+        """Parse a line whose checksum has been verified."""
         return cls(line, orjson.loads(line))
 
     @property
     def index(self) -> int:
-        """Place in the log."""
         return int(self.body["index"])
 
     @property
     def term(self) -> int:
-        """Term of the leader that made it."""
         return int(self.body["term"])
 
     @property
@@ -146,22 +141,20 @@ class LogEntry:
 
     @property
     def wall(self) -> int:
-        """Wall time at the leader, milliseconds since 1970."""
+        """The leader's wall time in milliseconds since 1970."""
         return int(self.body["wall"])
 
     @property
     def commit(self) -> int:
-        """The leader's commit index when it made the line."""
+        """The leader's commit index when it created the entry."""
         return int(self.body["commit"])
 
     @property
     def kind(self) -> str:
-        """One of `KINDS`."""
         return str(self.body["kind"])
 
     @property
     def effects(self) -> list[Effect]:
-        """What it changed, in order."""
         by = self.body.get("by", "")
         return [
             Effect(body["op"], body["ns"], bytes.fromhex(body["ui"]), body, body.get("by", by))
@@ -170,7 +163,6 @@ class LogEntry:
 
     @property
     def format(self) -> int:
-        """Format of the line."""
         return int(self.body.get("v", 1))
 
     @property
@@ -186,12 +178,12 @@ class LogEntry:
 
     @property
     def runs(self) -> list[Run]:
-        """Results of statements."""
+        """The statement results of a retryable write, run-length encoded."""
         return read_runs(self.body.get("statements", []))
 
     @property
     def commit_time(self) -> Timestamp:
-        """The time at which its effects count: on all shards the same for one transaction."""
+        """The time at which the effects become visible, equal on all shards of a transaction."""
         if "commitTime" not in self.body:
             return self.time
         stamp = self.body["commitTime"]["$timestamp"]
@@ -199,7 +191,7 @@ class LogEntry:
 
     @property
     def undecided(self) -> int:
-        """Time of the oldest `prepare` before it without a decision, as a number; 0 for none."""
+        """Time of the oldest earlier `prepare` that is undecided, as an integer; 0 if none."""
         stamp = self.body.get("undecided", {}).get("$timestamp")
         return 0 if stamp is None else stamp["t"] << 32 | stamp["i"]
 
@@ -210,7 +202,7 @@ class LogEntry:
 
 
 def membership_in(line: bytes) -> tuple[int, Document]:
-    """Return index and configuration of an entry that holds one (`is_membership`)."""
+    """Return the index and configuration of an entry for which `is_membership` is true."""
     entry = LogEntry.parse(line)
     change = entry.effects[0].document
     assert change is not None
@@ -218,13 +210,11 @@ def membership_in(line: bytes) -> tuple[int, Document]:
 
 
 class SessionPart(Struct, frozen=True):
-    """The part of an entry that makes a write retryable, or that says whose transaction it is.
+    """The session fields of an entry that belongs to a retryable write or a transaction.
 
     Attributes:
-        lsid, txn_number: The session and its number.
-        runs: Results of statements.
-        commit_time: When a prepared transaction was committed, None where it is another entry.
-
+        runs: The statement results.
+        commit_time: The commit timestamp in a `commit` entry, otherwise None.
     """
 
     lsid: SessionId
@@ -238,7 +228,7 @@ _session_json: Final = lru_cache(maxsize=1024)(SessionId.json_bytes)
 
 @cache
 def _nature(format_: int, kind: str, by: str) -> bytes:
-    """Write the fields in the middle, of which there are few."""
+    """Encode the `v`, `kind` and `by` fields, which have few distinct combinations."""
     if format_ == 1:
         return b'"kind":"%b"' % kind.encode()
     return b'"v":%d,"kind":"%b"%b' % (
@@ -260,9 +250,9 @@ def entry_fields(
     by: str,
     format_: int,
 ) -> bytes:
-    """Write an entry's fields up to `previous`, which the journal adds; `effects` have commas.
+    """Encode all fields before `previous`, which the journal adds. `effects` is comma-separated.
 
-    Raises MongoError 12 for a session that the first format cannot name.
+    Raises UnsupportedFormat (12) for a session id that format 1 cannot represent.
     """
     head = (
         b'"index":%d,"term":%d,"time":{"$timestamp":{"t":%d,"i":%d}},"wall":%d,"commit":%d,'

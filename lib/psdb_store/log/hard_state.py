@@ -1,7 +1,8 @@
-"""`member.json`: who this dbpath is in its group, and what it promised (term and vote).
+"""Raft's hard state, `member.json`: the member id, current term and vote.
 
-`{"c":…,"psdb":"member","format":1,"id":…,"term":…,"vote":…}`, replaced atomically. The id is random
-and made once: a folder that was emptied is another member. So is a copy, which takes another id.
+The file is `{"c":…,"psdb":"member","format":1,"id":…,"term":…,"vote":…}` and is replaced
+atomically. The id is random and generated once, so a wiped data directory is a different member. A
+copied directory is also a different member, and must take a new id.
 """
 
 from __future__ import annotations
@@ -17,13 +18,11 @@ THREAD: Final = "journal"
 
 
 class HardState:
-    """A member's identity and its promises.
+    """A member's persistent identity, term and vote.
 
     Attributes:
-        id: Sixteen random bytes in hex.
-        term: Current term.
-        vote: Id of the member voted for in this term, None for nobody.
-
+        id: 16 random bytes in hex.
+        vote: Id of the member voted for in the current term, if any.
     """
 
     def __init__(self, world: World, path: str, id_: str, term: int, vote: str | None) -> None:
@@ -35,7 +34,7 @@ class HardState:
 
     @classmethod
     async def open(cls, world: World, dbpath: str) -> HardState:
-        """Read the file, or make it in a new dbpath."""
+        """Read the file, or create it in a new data directory."""
         path = f"{dbpath}/{NAME}"
         fields = read_sealed(world.disk, path, "member", FORMAT)
         if fields is not None:
@@ -45,12 +44,12 @@ class HardState:
         return member
 
     async def advance(self, term: int, vote: str | None = None) -> None:
-        """Raise the term (the vote is then that of the new term) and make it durable."""
+        """Durably store a term and the vote cast in that term."""
         self.term, self.vote = term, vote
         await self._save()
 
     async def take_id(self, id_: str) -> None:
-        """Go by another id, by which nobody was voted for."""
+        """Durably switch to a new id, which has cast no vote."""
         self.id, self.vote = id_, None
         await self._save()
 

@@ -1,15 +1,15 @@
-"""The log on disk: group commit on one thread, rotation, removal of the old.
+"""The write-ahead log on disk: group commit, segment rotation, truncation and retention.
 
-Everything appended in one turn of the loop (and while a write is on its way) goes out as one
-write and one `fdatasync`, beginning with a local line that names the last durable index. A
-failure of either is final: the journal takes nothing more, and whoever waits is told.
+Entries appended in one event loop iteration, or while a write is in flight, form one batch with one
+write and one `fdatasync`. A batch starts with a marker line that records the last durable index. A
+failed write or sync is fatal: the journal accepts nothing more and all waiters get the error.
 
-While small writes keep coming, the newest segment ends in blanks that they go over (decision 0008).
-The blanks are cut, durably, when it is quiet and before another segment begins. To a start after a
-crash they are a torn tail.
+During a stream of small writes the last segment is preallocated with spaces, so that a sync need
+not update the file size (decision 0008). This padding is durably truncated when the journal goes
+idle and before a new segment starts. Crash recovery treats it as a torn tail.
 
-Invariant: `room` is above 0 only while all that was appended is durable, no write is under way, and
-the timer for quiet is set.
+Invariant: `room` is positive only while every appended entry is durable, no write is in flight, and
+the idle timer is set.
 """
 
 from __future__ import annotations
@@ -44,31 +44,32 @@ from psdb_world.ports import DiskFile, World
 
 THREAD: Final = "journal"
 _BULK_BYTES: Final = 16 * 1024
-"""A batch of so many is mostly followed by more, which the loop makes while the thread writes."""
+"""A batch this large is written on the journal thread.
+
+More usually follows, and the event loop can prepare it in the meantime.
+"""
 _LINK: Final = b',"previous":"%b"}'
 _UNWAITED: Final = 7
-"""After a write has waited for others in vain, so many do not wait."""
+"""After a write has waited for a group commit in vain, this many writes skip the wait."""
 _WRITES_PER_PAD: Final = 8
-"""Blanks pay where at least so many writes fit into them."""
+"""Preallocate only if the padding holds at least this many writes."""
 
 
 class Journal:
-    """The segments of one log; made by `recovery.open_journal`.
+    """The segment files of the log. Created by `recovery.open_journal`.
 
     Attributes:
-        end: Position of the last entry appended, durable or not.
-        durable: Position of the last entry that is on disk.
-        failure: The final error, None while all is well.
-        on_durable: Called after each write with the new durable position set.
-        on_failure: Called once when a write failed.
-        options: Settings; see `configure`.
-        is_sole_copy: Nobody could take over while this disk hangs: a quick one is written on the
-            loop (decision 0008).
-        is_lone: Who holds it `writes_alone`.
-        commit: Tells the commit index, for local lines.
-        room: So many bytes may be written through before the segment needs a look: a mark, more
-            blanks, a successor.
-
+        end: Position of the last appended entry, durable or not.
+        durable: Position of the last durable entry.
+        failure: The fatal error, if a write has failed.
+        on_durable: Called after each write, once `durable` is updated.
+        on_failure: Called once, when a write fails.
+        is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
+            written from the event loop thread (decision 0008).
+        is_lone: The result of `writes_alone` for the writer that called `hold`.
+        commit: Returns the commit index, for marker lines.
+        room: Bytes that `write_through` may write before the segment needs a seek mark, more
+            padding or rotation.
     """
 
     def __init__(
@@ -97,21 +98,20 @@ class Journal:
         self._pending_first = 0
         self._is_held = self.is_lone = False
         self._writer = self._unwaited = 0
-        self._note = self._link = b""  # what stands before and behind a line written through
+        self._note = self._link = b""  # the prefix and suffix for `write_through`
         self.is_sole_copy = options.alone
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
         self._write_over = Latch()
-        self._noted = -1  # durable index that the last local line names
+        self._noted = -1  # the durable index in the last marker line
         self._quiet: asyncio.TimerHandle | None = None
         self._writes = 0
-        self._busy_since = 0  # the count of writes when it was last quiet
-        self._padded = 0  # where the newest segment's blanks end
-        self._recent: deque[bytes] = deque()  # the last lines, up to `end`
+        self._busy_since = 0  # the value of `_writes` when last idle
+        self._padded = 0  # the offset at which the last segment's padding ends
+        self._recent: deque[bytes] = deque()  # the most recent lines, up to `end`
         self._recent_bytes = 0
 
     def configure(self, options: StoreOptions) -> None:
-        """Take settings."""
         self.options = options
         self._segment_bytes = options.segment_limit_bytes
         self.room = 0
@@ -119,9 +119,9 @@ class Journal:
     # -- appending -----------------------------------------------------------------------------
 
     def append(self, term: int, rest: bytes) -> bytes:
-        """Take in one entry: `rest` are its fields from `"index":` on, up to `previous`.
+        """Append the entry with index `end.index + 1`; return its line without the newline.
 
-        Returns the line, without newline. The index must be `end.index + 1`.
+        `rest` is the encoded fields from `"index":` up to, but excluding, `previous`.
         """
         if self.failure is not None:
             raise self.failure.copy()
@@ -132,10 +132,10 @@ class Journal:
         return bare
 
     def write_through(self, rest: bytes) -> bytes | None:
-        """Make an entry's line as `append` does, and sync it here; `written_through` must follow.
+        """Write and sync an entry on the event loop thread; then call `written_through`.
 
-        Returns None, with nothing done, where it exceeds the `room` or the disk is slow. Raises the
-        final error when the disk fails.
+        Takes and returns the same as `append`. Returns None, without writing, if the entry exceeds
+        `room` or the disk is slow. Raises the fatal error if the disk fails.
         """
         line = seal(rest + self._link)
         data = self._note + line
@@ -147,7 +147,7 @@ class Journal:
         return None
 
     def written_through(self, term: int, bare: bytes) -> None:
-        """Take in the line that `write_through` has made durable."""
+        """Account for the line that `write_through` has made durable."""
         self._noted = self.end.index
         self.durable = self.end = Position(self._noted + 1, term, line_hash(bare))
         self._writes += 1
@@ -157,16 +157,19 @@ class Journal:
         self._make_room(self.room - size)
 
     def _make_room(self, size_bytes: int) -> None:
-        """Get ready for `write_through`, while nobody waits. What is durable is committed."""
+        """Precompute the next `write_through`, while no client is waiting.
+
+        Only a standalone member writes through, so the durable index is also the commit index.
+        """
         self.room = size_bytes
         self._note = local_line(self.end.index, self.end.index)
         self._link = _LINK % self.end.hash.encode()
 
     def receive(self, bare: bytes) -> None:
-        """Take in a line (without newline) that another member made, as it is.
+        """Append a line, without its newline, that was replicated from another member.
 
-        Raises MongoError 96 for a line that is damaged or does not continue this log, 12 for one of
-        a newer format.
+        Raises OperationFailed (96) if it is corrupt or does not continue this log, or
+        UnsupportedFormat (12) if it is in a newer format.
         """
         if self.failure is not None:
             raise self.failure.copy()
@@ -190,16 +193,17 @@ class Journal:
             self._schedule()
 
     def _remember(self, bare: bytes) -> None:
-        """Keep the line of the log's end for readers."""
+        """Cache the latest line for log readers."""
         self._recent.append(bare)
         self._recent_bytes += len(bare)
         while self._recent_bytes > self.options.recent_bytes:
             self._recent_bytes -= len(self._recent.popleft())
 
     def writes_alone(self, writer: int) -> bool:
-        """Note who is about to write; tell whether to wait for others would be in vain.
+        """Register the next writer; return whether waiting for a group commit is pointless.
 
-        So it is for one who wrote last as well, and for a while after it has been.
+        That is the case if the same writer also wrote last, and for a few writes after a wait that
+        no other writer joined.
         """
         before, self._writer = self._writer, writer
         if before == writer or not self._disk.durable:
@@ -208,11 +212,11 @@ class Journal:
         return self._unwaited >= 0
 
     def hold(self, writer: int) -> None:
-        """Schedule no write until `release`, which has to come in the same turn."""
+        """Defer flushing until `release`, which must be called in the same loop iteration."""
         self._is_held, self.is_lone = True, self.writes_alone(writer)
 
     def release(self) -> None:
-        """End `hold`."""
+        """End a `hold`, and flush the pending entries or schedule their flush."""
         is_lone, self._is_held, self.is_lone = self.is_lone, False, False
         if self._pending and is_lone and self.options.alone:
             self.flush_here()
@@ -236,10 +240,10 @@ class Journal:
             self._write(*self._take_pending())
 
     def _take_pending(self) -> tuple[list[bytes], int, Position]:
-        """Return the lines that go out as one write, the first one's index and the last's position.
+        """Return the next batch: its lines, the first index and the last position.
 
-        They are all that is pending, but for a change of the entries' format: another segment has
-        to begin there.
+        The batch is everything pending, except that it ends before an entry in a newer format,
+        which must start a new segment.
         """
         lines, self._pending = self._pending, []
         first, end = self._pending_first, self.end
@@ -255,7 +259,7 @@ class Journal:
         return lines, first, end
 
     def flush_here(self) -> None:
-        """Write what is pending on the loop's own thread, if that cannot take long."""
+        """Write the pending entries on the event loop thread, if the disk is known to be fast."""
         if self._pending and self._writing is None and self._disk.is_quick(THREAD):
             lines, first, end = self._take_pending()
             work = self._prepare(lines, first)
@@ -275,13 +279,13 @@ class Journal:
             self._make_room(limit - segment.size)
 
     def _write(self, lines: list[bytes], first: int, end: Position) -> None:
-        """Send one batch to the thread; `lines` may be empty for a local line alone."""
+        """Send a batch to the journal thread. With no lines, only a marker line is written."""
         work, self.room = self._prepare(lines, first), 0
         self._writing = asyncio.ensure_future(self._disk.submit(THREAD, work))
         self._writing.add_done_callback(lambda future: self._written(future, end))
 
     def _prepare(self, lines: list[bytes], first: int) -> Callable[[], DiskFile]:
-        """Return the work that writes one batch, in a new segment when the last is full."""
+        """Return a function that writes a batch, in a new segment if the last one is full."""
         segment, options = self.segments[-1], self.options
         is_full = segment.size >= self._segment_bytes
         if lines and (is_full or segment.format < FORMAT):
@@ -304,7 +308,7 @@ class Journal:
         return partial(_append_synced, self._file, data)
 
     def _lay_out(self, segment: Segment, lines: list[bytes], first: int) -> bytes:
-        """Give a batch its place at a segment's end, behind a local line; return its bytes."""
+        """Assign offsets to a batch at the end of a segment; return its bytes, marker first."""
         self._noted = self.durable.index
         self._writes += 1
         note = local_line(self._noted, self.commit())
@@ -318,9 +322,9 @@ class Journal:
     def _prepare_beginning(
         self, lines: list[bytes], first: int, format_: int, *, renewed: bool
     ) -> Callable[[], DiskFile]:
-        """Return the work that writes a segment's header, and the first batch behind it.
+        """Return a function that writes a segment header followed by the first batch.
 
-        `renewed` is the last one, which has no entry yet and gets a higher format.
+        If `renewed` is set, the last segment is still empty and is rewritten with a newer format.
         """
         segment = self.segments[-1]
         blanks_at, self._padded = self._padded and segment.size, 0
@@ -371,7 +375,7 @@ class Journal:
         self._reached(end)
 
     def _reached(self, end: Position) -> None:
-        """Everything up to `end` is on disk."""
+        """Record that the log is durable up to `end`."""
         self.durable = end
         if self._pending:
             self._flush()
@@ -390,7 +394,7 @@ class Journal:
             self.on_failure(self.failure)
         return self.failure
 
-    # -- quiet ---------------------------------------------------------------------------------
+    # -- idle handling ---------------------------------------------------------------------------
 
     def _watch_quiet(self) -> None:
         loop = asyncio.get_running_loop()
@@ -399,14 +403,14 @@ class Journal:
     def _on_quiet(self, writes: int) -> None:
         self._quiet = None
         if self.failure is not None or self._writing is not None or self._scheduled:
-            self.room = 0  # the next write has to set this timer again
+            self.room = 0  # force the next write to restart this timer
         elif writes != self._writes:
             self._watch_quiet()
         elif self._noted < self.durable.index:
             self._write([], 0, self.durable)
 
     async def settle(self) -> None:
-        """Wait until nothing is on its way to the disk and the durable index is noted."""
+        """Wait until all entries are durable and a marker line records that."""
         while self.failure is None:
             if self._writing is not None:
                 await self._write_over
@@ -418,17 +422,17 @@ class Journal:
                 return
 
     async def close(self) -> None:
-        """Write what is pending, note the durable index, close the file."""
+        """Flush the pending entries, write a final marker line and close the file."""
         await self.settle()
         if self._quiet is not None:
             self._quiet.cancel()
             self._quiet = None
         self._file.close()
 
-    # -- cutting ---------------------------------------------------------------------------------
+    # -- truncation ------------------------------------------------------------------------------
 
     async def cut(self, end: Position) -> None:
-        """Remove all entries above `end`, written or not. The caller appends nothing meanwhile."""
+        """Remove all entries after `end`, written or not. The caller must not append meanwhile."""
         for _ in range(min(len(self._recent), self.end.index - end.index)):
             self._recent_bytes -= len(self._recent.pop())
         self.end, self.room = end, 0
@@ -459,7 +463,7 @@ class Journal:
         self.durable, self._noted = end, -1
 
     async def _offset_of(self, segment: Segment, index: int) -> int:
-        """Return where an entry's line begins in its segment; its end when there is no such."""
+        """Return the offset of an entry in a segment, or the segment's size if it is absent."""
         path = f"{self._folder}/{segment.name}"
         data = await self._disk.submit(THREAD, lambda: self._disk.read(path))
         offset = 0
@@ -470,9 +474,10 @@ class Journal:
         return segment.size
 
     def _last_remover(self, name: str) -> Callable[[], None]:
-        """Remove the newest segment for good, before the one before it or anything else is touched.
+        """Return a function that durably removes the last segment.
 
-        One that came back would continue another log, or leave a gap behind it.
+        The removal must be durable before anything else changes: a segment that reappeared after a
+        crash would continue a different log or leave a gap.
         """
 
         def work() -> None:
@@ -484,20 +489,20 @@ class Journal:
     def _remover(self, name: str) -> Callable[[], None]:
         return lambda: self._disk.remove(f"{self._folder}/{name}")
 
-    # -- reading and removing --------------------------------------------------------------------
+    # -- reading and retention -------------------------------------------------------------------
 
     @property
     def first_index(self) -> int:
-        """Index of the oldest entry kept."""
+        """Index of the oldest retained entry."""
         return self.segments[0].before.index + 1
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all segments."""
+        """Total size of all segments."""
         return sum(segment.size for segment in self.segments)
 
     def recent(self, after: int, up_to: int) -> list[bytes] | None:
-        """Return the lines above `after` up to `up_to` if they are in memory, None if not."""
+        """Return the lines with indexes in (after, up_to] if they are cached, otherwise None."""
         first = self.end.index + 1 - len(self._recent)
         if first > after + 1:
             return None
@@ -505,33 +510,32 @@ class Journal:
         return [recent[at - first] for at in range(after + 1, up_to + 1)]
 
     async def read(self, after: int, limit: int, up_to: int) -> list[bytes]:
-        """Return at most `limit` entry lines above `after`, none above `up_to`.
+        """Return up to `limit` entry lines with indexes in (after, up_to].
 
-        The caller made sure that `after + 1 >= first_index`.
+        The caller ensures that `after + 1 >= first_index`.
         """
         up_to = min(up_to, after + limit)
         recent = self.recent(after, up_to)
         if recent is not None:
             return recent
-        # A read may see any part of a write that is going over blanks.
+        # While padding is being overwritten, a read could see an arbitrary part of the write.
         while self._padded and self._writing is not None and self.durable.index < up_to:
             await self._write_over
         return await self._reader.read(after, up_to)
 
     async def verify_chain(self) -> None:
-        """Read all durable entries; StorageDamagedError where one does not follow its predecessor.
+        """Verify the hash chain of all durable entries. Raises StorageDamagedError if broken.
 
-        The caller keeps the segments from being removed meanwhile.
+        The caller must keep the segments pinned meanwhile.
         """
         await self._reader.verify_chain(self.durable.index)
 
     async def trim(self, checkpointed: int, needed_after: int) -> None:
-        """Remove segments that are checkpointed, outside the window and needed by nobody.
+        """Remove the segments that are checkpointed, unpinned and outside the oplog window.
 
         Args:
-            checkpointed: Index of the manifest.
-            needed_after: Entries above this index are pinned by a reader or transfer.
-
+            checkpointed: The manifest's log index.
+            needed_after: Entries after this index are pinned by a reader or a snapshot transfer.
         """
         kept = self.size_bytes
         bound = min(checkpointed, needed_after)
@@ -558,8 +562,8 @@ def _append_synced(file: DiskFile, data: bytes, pad: int = 0, cut: int = 0) -> D
 
 
 def _nothing() -> None:
-    """Stand in for a callback not yet set."""
+    """Default callback."""
 
 
 def _ignore(_: MongoError) -> None:
-    """Stand in for a callback not yet set."""
+    """Default callback."""

@@ -1,4 +1,4 @@
-"""Reading the committed log, and keeping its segments while somebody needs them."""
+"""Reading of committed log entries, and pins that protect their segments from removal."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from psdb_world.hybrid_clock import number_of
 
 
 class LogReader:
-    """Reads committed entries; no segment goes whose entries are pinned."""
+    """Reads committed entries. Segments that hold pinned entries are not removed."""
 
     def __init__(self, journal: Journal, versions: MvccStore) -> None:
         self._journal = journal
@@ -21,9 +21,9 @@ class LogReader:
         self._pin_number = 0
 
     async def read(self, after_index: int, limit: int) -> list[LogEntry]:
-        """Return up to `limit` committed entries above `after_index`, oldest first.
+        """Return up to `limit` committed entries after `after_index`, oldest first.
 
-        Raises 136 CappedPositionLost when they are no longer in the log.
+        Raises CappedPositionLost (136) if they are no longer retained.
         """
         first = self._journal.first_index
         if after_index + 1 < first:
@@ -39,7 +39,7 @@ class LogReader:
         return [LogEntry.parse(line) for line in lines]
 
     async def index_before(self, time: int) -> int:
-        """Return the index behind which all entries of a time and later stand, as far as kept."""
+        """Return the index that precedes the first retained entry at or after `time`."""
         low, high = self._journal.first_index, self._versions.commit_index + 1
         if time > self._versions.committed_at:
             return high - 1
@@ -53,7 +53,7 @@ class LogReader:
         return low - 1
 
     def pin(self, after_index: int) -> Callable[[], None]:
-        """Keep the entries above `after_index` until the returned function is called."""
+        """Retain the entries after `after_index` until the returned function is called."""
         self._pin_number += 1
         number = self._pin_number
         self._pins[number] = after_index
@@ -64,6 +64,6 @@ class LogReader:
         return unpin
 
     async def trim(self, checkpointed: int) -> None:
-        """Remove segments that nobody needs, once all up to an index is in the data files."""
+        """Remove the segments that are no longer needed after a checkpoint at `checkpointed`."""
         needed = min(self._pins.values(), default=self._journal.end.index)
         await self._journal.trim(checkpointed, needed)

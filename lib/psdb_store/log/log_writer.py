@@ -1,4 +1,4 @@
-"""Appending the entries that are made here, and refusing to when the log takes none."""
+"""The primary's write path into the log: creates and appends entries, or rejects writes."""
 
 from __future__ import annotations
 
@@ -24,25 +24,24 @@ from psdb_world.hybrid_clock import HybridClock, number_of
 from psdb_world.ports import Clock, World
 
 Acknowledge: TypeAlias = Callable[[int], None]
-"""Is told the time of an entry in the moment in which it is committed. It must not raise."""
+"""Called with an entry's cluster time as soon as the entry is committed. Must not raise."""
 
 
 class LogWriter:
-    """The end of the log where a primary writes. An entry's effects are in the state with it.
+    """Appends this member's own entries. A write's effects are already applied in memory.
 
     Attributes:
-        term: Term of the entries appended now.
-        entry_format: Format of the entries appended now. It goes up when all members of the set
-            read a higher one, and never back.
-        failure: The final error after the disk failed; nothing is appended any more.
-        refusal: Why no writes are taken now (not primary, or `failure`); None when they are.
-        unit_open: A write unit is between its beginning and its end.
-        is_closed: The store is closed, or is being.
-        shard_key: Tells a collection's shard key, None for one that is not sharded.
-        on_append: Called while an entry is being appended, with its index and its line's bytes:
-            for the next turn of the loop.
-        on_failed: Called once when the disk failed.
-
+        term: The term of new entries.
+        entry_format: The format of new entries. It increases once all members of the replica set
+            support a newer one, and never decreases.
+        failure: The fatal error after a disk failure; nothing can be appended afterward.
+        refusal: The error that writes currently get (not primary, or `failure`), if any.
+        unit_open: Whether a write unit is in progress.
+        is_closed: Whether the engine is closed or closing.
+        shard_key: Returns a collection's shard key, or None if it is unsharded.
+        on_append: Called during an append with the entry's index and size in bytes. It should only
+            schedule work for the next event loop iteration.
+        on_failed: Called once, when the disk fails.
     """
 
     def __init__(
@@ -72,11 +71,11 @@ class LogWriter:
 
     @property
     def end(self) -> int:
-        """Index of the last entry appended."""
+        """Index of the last appended entry."""
         return self._journal.end.index
 
     def check_writable(self) -> None:
-        """Raise the final error after the disk failed, 10107 while not primary."""
+        """Raise NotWritablePrimary (10107) on a non-primary, or the error of a failed disk."""
         if self.refusal is not None:
             raise self.refusal.copy()
 
@@ -89,7 +88,7 @@ class LogWriter:
         wall_ms: int | None,
         by: str = "",
     ) -> int:
-        """Append the entry of a write unit whose effects, made at a time, are in memory."""
+        """Append the entry of a write unit whose effects were applied with timestamp `at`."""
         if wall_ms is None:
             wall_ms = self._wall.now_ms()
         entry = self._append("write", effects, session, wall_ms, at, by)
@@ -111,9 +110,11 @@ class LogWriter:
         by: str,
         acknowledge: Acknowledge,
     ) -> None:
-        """Append the entry of one effect; a lone writer's may be committed, and acknowledged, here.
+        """Append an entry with a single effect.
 
-        Raises the final error when the disk fails at that: the entry may be there after a start.
+        Without concurrent writers the entry may be synced, committed and acknowledged within this
+        call. If the disk fails then, the fatal error is raised and the entry may or may not survive
+        a restart.
         """
         journal, state, schedule = self._journal, self._state, self._schedule
         index, line = journal.end.index + 1, None
@@ -136,7 +137,7 @@ class LogWriter:
             self.append_write(at, [effect], applied, session, wall_ms, by)
             return
         acknowledge(at)
-        # What `append_write` and a commit do, but for keeping what would undo it.
+        # The bookkeeping of `append_write` and of a commit, without the undo information.
         journal.written_through(self.term, line)
         self._clock.advance(at)
         state.last_at, state.last_wall, state.applier.applied = at, wall_ms, journal.end
@@ -165,38 +166,39 @@ class LogWriter:
         return entry.index
 
     def append_prepare(self, session: SessionPart, effects: Effects, by: str) -> Prepared:
-        """Append what a transaction will do when it is committed; nothing is done yet."""
+        """Append the `prepare` entry of a transaction. Its effects are not applied yet."""
         self.check_writable()
         lines = [orjson.dumps(effect) for effect in effects]
         entry = self._append("prepare", lines, session, self._wall.now_ms(), by=by)
         return self._state.prepared.prepare(entry, session.lsid, session.txn_number, effects)
 
     def append_decision(self, session: SessionPart, effects: Effects, by: str) -> int:
-        """Append what becomes of a transaction; it takes effect when that is committed."""
+        """Append a transaction's `commit` or `abort` entry, which takes effect once committed."""
         self.check_writable()
         kind, at = "abort", None
         if session.commit_time is not None:
             kind, at = "commit", number_of(session.commit_time)
-            self._clock.restore(session.commit_time)  # the entry's own time comes after it
+            self._clock.restore(session.commit_time)  # the entry's own time must be later
         lines = [orjson.dumps(effect) for effect in effects]
         entry = self._append(kind, lines, session, self._wall.now_ms(), by=by)
         self._state.prepared.decide(entry, session.lsid, session.txn_number, at, effects)
         return entry.index
 
     def begin_second(self) -> None:
-        """Have the next entry's time be of a later second than those of the log.
+        """Advance the clock to the second after that of the last log entry.
 
-        Another member, or this one before it ended, has used times behind that of the last entry.
+        Another member, or this one before a restart, may have used timestamps later than that
+        entry's.
         """
         self._clock.restore(Timestamp(self._state.last_time.time + 1, 0))
 
     def append_noop(self) -> int:
-        """Append an entry without effect (a new term, a cluster time to move to)."""
+        """Append a no-op entry, to start a term or to advance the cluster time."""
         self._check_disk()
         return self._append("noop", [], None, self._wall.now_ms()).index
 
     def append_membership(self, membership: Document) -> int:
-        """Append a configuration of the replica set."""
+        """Append a replica set configuration."""
         self._check_disk()
         change: Document = {"membership": membership}
         line = document_line(encode(change), change)
@@ -222,13 +224,13 @@ class LogWriter:
         at: int = 0,
         by: str = "",
     ) -> TailEntry:
-        """Append an entry; `at` is its time, where its effects have one already."""
+        """Append an entry. `at` is its timestamp, if the effects already have one."""
         assert not self.is_closed, "a store that is closed takes no entries"
         journal, state, schedule = self._journal, self._state, self._schedule
         before = journal.end
         index = before.index + 1
         at = at or self._clock.next()
-        # Each effect has a time in the oplog, and no other entry has it.
+        # Reserve one timestamp per effect, since each appears in the oplog with its own.
         self._clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
         fields = entry_fields(
             index,
@@ -258,7 +260,7 @@ class LogWriter:
         return entry
 
     def fail(self, error: MongoError) -> None:
-        """Refuse writes from now on and tell everybody who waits: the disk failed for good."""
+        """Handle a fatal disk failure: reject all further writes and fail all commit waiters."""
         if self.failure is not None:
             return
         self.failure = self.refusal = error
@@ -269,6 +271,7 @@ class LogWriter:
         for entry in self._state.versions.tail:
             if entry.on_undo is not None:
                 entry.on_undo()
-        # A member of a set tells them something else: others may commit what they wait for.
+        # A replica set member first fails the waiters with a different error, because another
+        # member may still commit their entries.
         self.on_failed()
         self._state.waiters.interrupt(-1, error)

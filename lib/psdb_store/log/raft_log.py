@@ -1,7 +1,7 @@
-"""The log as Raft works on it: entries of another leader, terms, the commit index, truncation.
+"""The storage side of Raft: replicated entries, terms, the commit index and truncation.
 
-A member that is its group's only voter is `alone`: it elects itself at a start, and what is durable
-is committed. For any other, the driver of Raft calls what is here.
+A standalone member (`StoreOptions.alone`) elects itself at startup and commits entries as soon as
+they are durable. For any other member, the Raft driver calls these methods.
 """
 
 from __future__ import annotations
@@ -18,15 +18,14 @@ from psdb_store.state_machine import StateMachine
 
 
 class RaftLog:
-    """Takes the log, and the state that it makes, through Raft's terms.
+    """Applies Raft's decisions to the log and the state machine.
 
     Attributes:
-        recovered_terms: Index and term before the log, and the runs of terms in it, as the store
-            was opened.
-        on_durable: Called after more of the log became durable, unless the member is alone.
-        terms_to: Tells `(first index, term)` of each run of entries of one term, oldest first, up
-            to an index. The manifest keeps them, so that a start knows them again.
-
+        recovered_terms: As of startup, the (index, term) before the log and the (first index, term)
+            of each term in it.
+        on_durable: Called when more of the log becomes durable, except on a standalone member.
+        terms_to: Returns the (first index, term) of each term up to an index, oldest first. The
+            manifest stores them for the next startup.
     """
 
     def __init__(
@@ -40,7 +39,7 @@ class RaftLog:
         saved_format: int,
         recovered_terms: tuple[tuple[int, int], list[tuple[int, int]]],
     ) -> None:
-        """`saved_format` is that of the last entry in the data files."""
+        """`saved_format` is the format of the last checkpointed entry."""
         self.recovered_terms = recovered_terms
         self.on_durable: Callable[[], None] = lambda: None
         self.terms_to: Callable[[int], list[tuple[int, int]]] = lambda _: []
@@ -52,7 +51,7 @@ class RaftLog:
         self._saved_format = saved_format
         journal.on_durable = self._on_durable
 
-    # -- every member ----------------------------------------------------------------------------
+    # -- all roles -------------------------------------------------------------------------------
 
     def _on_durable(self) -> None:
         if self._alone:
@@ -61,9 +60,9 @@ class RaftLog:
             self.on_durable()
 
     def advance_commit(self, index: int) -> None:
-        """Everything up to `index` is committed: it takes effect, and who waits is told."""
+        """Advance the commit index, apply the newly committed entries and wake their waiters."""
         state = self._state
-        lags = index > state.applier.applied.index  # a leader has applied what it appends
+        lags = index > state.applier.applied.index  # never true on a leader
         if lags:
             index = min(index, self._journal.end.index)
         if index > state.versions.commit_index:
@@ -72,29 +71,29 @@ class RaftLog:
                     state.apply_to(index)
                 state.commit_to(index)
             except Exception as error:
-                # A committed change without effect: memory is no longer what the log says.
+                # A committed entry could not be applied, so memory no longer matches the log.
                 self._writer.fail(
                     MongoError(Code.INTERNAL_ERROR, f"a committed entry failed: {error!r}")
                 )
                 raise
 
     def log_format(self) -> int:
-        """Return the format of the last entry that is applied."""
+        """Return the format of the last applied entry."""
         versions = self._state.versions
         line = versions.tail[-1].line if versions.tail else versions.committed_line
         return entry_format(line) if line else self._saved_format
 
     def committed_term(self) -> int:
-        """Term of the last committed entry; that of the last applied one until one is committed."""
+        """Return the term of the last committed entry, or of the last applied one if none yet."""
         line = self._state.versions.committed_line
         return entry_term(line) if line else self._state.applier.applied.term
 
-    # -- a follower ------------------------------------------------------------------------------
+    # -- follower --------------------------------------------------------------------------------
 
     def receive(self, lines: list[bytes]) -> None:
-        """Append entries that another member made, as they are; they are applied when committed.
+        """Append replicated entries verbatim. They are applied once they are committed.
 
-        Raises MongoError 96 for a line that is damaged or does not continue this log.
+        Raises OperationFailed (96) if a line is corrupt or does not continue this log.
         """
         schedule = self._schedule
         for line in lines:
@@ -105,7 +104,7 @@ class RaftLog:
             schedule.start()
 
     async def truncate_to(self, index: int) -> None:
-        """Undo and cut what is above `index`: another leader's log holds something else there."""
+        """Roll back and remove the entries after `index`, which conflict with the leader's log."""
         state = self._state
         assert index >= state.versions.commit_index, "what is committed is never undone"
         position = state.drop_above(index)
@@ -114,25 +113,25 @@ class RaftLog:
         if position != self._journal.end:
             await self._journal.cut(position)
 
-    # -- a leader --------------------------------------------------------------------------------
+    # -- leader ----------------------------------------------------------------------------------
 
     def begin_term(self, term: int) -> int:
-        """Apply the log's rest and append a no-op of a term that was won; return its index.
+        """Apply the rest of the log and append the new term's no-op; return its index.
 
-        The term is durable already. The caller ends the writer's `refusal` when the no-op is
+        The term must already be durable. The caller clears the writer's `refusal` once the no-op is
         committed.
         """
         self._writer.term = term
         self._state.apply_to(self._journal.end.index)
-        # What is in the log may have been agreed on by others, and is never gone back on.
+        # The members may have agreed on the format already in the log, so never downgrade.
         self._writer.entry_format = FORMAT if self._alone else self.log_format()
         self._writer.begin_second()
         return self._writer.append_noop()
 
     def bootstrap(self, term: int, membership: Document, entries: int) -> int:
-        """Append a new group's first configuration behind all that the log has; return its index.
+        """Append the first configuration of a new replica set; return its index.
 
-        `entries` is the format that all its members read. The term is durable already.
+        `entries` is the entry format that all members support. The term must already be durable.
         """
         self._writer.term = term
         self._state.apply_to(self._journal.end.index)
@@ -140,12 +139,11 @@ class RaftLog:
         return self._writer.append_membership(membership)
 
     def step_down(self, refusal: MongoError, interruption: MongoError) -> None:
-        """Undo what is not committed: it stays in the log, and another leader may commit it.
+        """Undo the uncommitted entries in memory. They stay in the log and may still commit.
 
         Args:
-            refusal: What writes are answered from now on.
-            interruption: What those are told who wait for a commit.
-
+            refusal: The error for new writes.
+            interruption: The error for tasks that are waiting for a commit.
         """
         if self._writer.failure is None:
             self._writer.refusal = refusal

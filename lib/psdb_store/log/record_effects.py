@@ -1,4 +1,4 @@
-"""Effects on records, as the log has them, carried out on the state in memory."""
+"""Replay of logged inserts, updates and deletes on in-memory collections and their indexes."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from psdb_store.records.record import NOT_PLAIN, Record
 
 
 def apply_effect(c: Collection, effect: dict[str, Any], at: int) -> Applied:
-    """Apply an insert, update or delete of the time `at`; what it superseded is kept."""
+    """Apply an insert, update or delete with timestamp `at`, keeping the superseded version."""
     return _APPLY[effect["op"]](c, effect, at)
 
 
 def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:
-    """Apply inserts into one collection: as a batch, unless one of them needs a look."""
+    """Apply inserts to one collection, as a batch if none needs individual handling."""
     rids = [effect["rid"] for effect in effects]
     is_batch = len(rids) > 1 and rids == list(range(c.next_rid, c.next_rid + len(rids)))
     found = read_all_plain([one["o"] for one in effects]) if is_batch and takes_batch(c) else None

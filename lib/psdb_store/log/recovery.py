@@ -1,4 +1,4 @@
-"""Opening the journal after whatever happened: verify, cut a torn tail, refuse damage."""
+"""Crash recovery of the write-ahead log: verify it, truncate a torn tail, report corruption."""
 
 from __future__ import annotations
 
@@ -30,20 +30,19 @@ from psdb_store.records.catalog import Catalog
 from psdb_world.ports import Disk, World
 
 NEW_SUFFIX: Final = ".new"
-"""Ends the name of a segment that an installed snapshot brings; see `snapshot`."""
+"""The suffix of a segment created by a snapshot installation; see `files.snapshot`."""
 _HEADER_BYTES_MAX: Final = 4096
 
 
 class Opened(Struct, frozen=True):
-    """What was found.
+    """The result of recovering the log.
 
     Attributes:
-        journal: Ready to append.
-        lines: Entry lines above the manifest's index, without newline, verified.
-        base: The manifest's position: the first of the lines comes after it.
-        commit: Highest commit index seen in the log.
-        cut: File and line at which a torn tail was cut, None when there was none.
-
+        journal: The journal, ready for appends.
+        lines: The verified entry lines after `base`, without newlines.
+        base: The manifest's log position.
+        commit: The highest commit index recorded in the log.
+        cut: The file, line and reason if a torn tail was truncated, otherwise None.
     """
 
     journal: Journal
@@ -54,15 +53,15 @@ class Opened(Struct, frozen=True):
 
 
 async def open_journal(world: World, folder: str, options: StoreOptions, base: Position) -> Opened:
-    """Recover the journal in `folder`, of which all up to `base` is in the data files.
+    """Recover the journal in `folder`. Entries up to `base` are already checkpointed.
 
-    Raises StorageDamagedError when something durable is damaged or missing.
+    Raises StorageDamagedError if durable data is corrupt or missing.
     """
     disk = world.disk
     disk.make_dirs(folder)
     finish_install(disk, folder, base)
-    # A process that was killed may have left bytes that were not synced: what they say is relied
-    # on from here on. All but the newest segment were durable before the next was begun.
+    # A killed process may have left unsynced bytes, and recovery is about to rely on them. Only the
+    # last segment can have any: each segment is durable before the next one starts.
     newest = [f"{folder}/{name}" for name in disk.list(folder) if NAME.fullmatch(name)][-1:]
 
     def refresh() -> None:
@@ -88,10 +87,11 @@ async def open_journal(world: World, folder: str, options: StoreOptions, base: P
 
     def secure() -> None:
         if file.size() > segments[-1].size:
-            # Durable before the next segment is begun: what was cut would stand in its way.
+            # Sync now: if the truncated bytes reappeared before a later segment, they would look
+            # like corruption.
             file.truncate(segments[-1].size)
             file.fdatasync()
-        # Names of that process are relied on as well.
+        # The killed process may also have left unsynced directory entries.
         disk.fsync_dir(folder)
         disk.fsync_dir(posixpath.dirname(folder))
 
@@ -101,7 +101,7 @@ async def open_journal(world: World, folder: str, options: StoreOptions, base: P
 
 
 def finish_install(disk: Disk, folder: str, base: Position) -> None:
-    """Put the log of an installed snapshot in place, or remove that of an unfinished one."""
+    """Complete an interrupted snapshot installation, or discard it if it never committed."""
     for name in disk.list(folder):
         if not name.endswith(NEW_SUFFIX):
             continue
@@ -113,14 +113,15 @@ def finish_install(disk: Disk, folder: str, base: Position) -> None:
         for other in disk.list(folder):
             if NAME.fullmatch(other):
                 disk.remove(f"{folder}/{other}")
-        # For good: one that came back beside the new segment might be newer than it.
+        # Make the removals durable first: an old segment that reappeared could sort after the new
+        # one.
         disk.fsync_dir(folder)
         disk.rename(path, f"{folder}/{segment.name}")
         disk.fsync_dir(folder)
 
 
 def _first_segment(world: World, folder: str, format_: int) -> Segment:
-    """Create the segment that begins with entry 1; made durable with the rest of the opening."""
+    """Create the segment that starts at entry 1. `open_journal` makes it durable."""
     segment = Segment(segment_name(1), START, None, world.clock.now_ms(), format=format_)
     head = header_line(segment)
     file = world.disk.open(f"{folder}/{segment.name}")
@@ -132,10 +133,10 @@ def _first_segment(world: World, folder: str, format_: int) -> Segment:
 
 
 def _read_headers(disk: Disk, folder: str, base: Position) -> tuple[list[Segment], list[str]]:
-    """Read all headers; return the segments that form one chain, and names of torn files.
+    """Read all headers; return the chain of segments and the names of files with a torn header.
 
-    Only the newest file may lack its header (a crash while it was made); what a lost removal
-    brought back before the chain is removed.
+    Only the last file may lack a header, after a crash during its creation. Old segments that
+    precede the chain, because a crash undid their removal, are removed again.
     """
     names = [name for name in disk.list(folder) if NAME.fullmatch(name)]
     chain: list[Segment] = []
@@ -180,7 +181,7 @@ def _size(disk: Disk, path: str) -> int:
 
 
 def _start_segment(segments: list[Segment], base: Position, folder: str) -> int:
-    """Return which segment holds the entry after `base`."""
+    """Return the list position of the segment that holds the entry after `base`."""
     for place in range(len(segments) - 1, -1, -1):
         if segments[place].before.index <= base.index:
             return place
@@ -201,7 +202,7 @@ async def _scan(
     base: Position,
     torn: list[str],
 ) -> tuple[str, int, str] | None:
-    """Verify the segments from `start` on; cut the log at a torn line or refuse."""
+    """Verify the segments from `start` onward. Truncate a torn tail, or raise on corruption."""
     for place in range(start, len(segments)):
         segment = segments[place]
         path = f"{folder}/{segment.name}"
@@ -227,7 +228,7 @@ async def _scan(
 
 
 def _remove_torn(disk: Disk, folder: str, torn: list[str], end: Position, base: Position) -> None:
-    """Remove the newest file whose header is torn, unless it held durable entries."""
+    """Remove a last file whose header is torn. Raises if it held durable entries."""
     for name in torn:
         path = f"{folder}/{name}"
         probe = Scan(end, base.index, bad=(path, 1, 0, "the header line is damaged"))
@@ -236,7 +237,7 @@ def _remove_torn(disk: Disk, folder: str, torn: list[str], end: Position, base: 
 
 
 def _check_base(scan: Scan, segment: Segment, folder: str, base: Position) -> None:
-    """Refuse a log that ends before the data files do."""
+    """Raise if the log ends before the checkpoint's position."""
     if scan.end.index < base.index:
         raise StorageDamagedError(
             f"{folder}/{segment.name}",
@@ -248,13 +249,10 @@ def _check_base(scan: Scan, segment: Segment, folder: str, base: Position) -> No
 def recovered_terms(
     opened: Opened, known: list[tuple[int, int]]
 ) -> tuple[tuple[int, int], list[tuple[int, int]]]:
-    """Find out the terms of the log's entries.
+    """Return the (index, term) before the log, and the (first index, term) of each term in it.
 
-    Args:
-        opened: The log as it was found.
-        known: The runs of terms that the manifest names.
-
-    Returns the position before the log and the runs of terms in it, as far as they are known.
+    `known` is the list of terms from the manifest. If it does not cover the whole retained log, the
+    result starts at the checkpoint.
     """
     before = opened.journal.segments[0].before if known else opened.base
     runs = [(first, term) for first, term in known if first > before.index]
@@ -264,7 +262,7 @@ def recovered_terms(
     if before.index >= opened.base.index:
         runs = []
     elif not runs or runs[0][0] != before.index + 1:
-        before, runs = opened.base, []  # the manifest knows less than the log holds
+        before, runs = opened.base, []  # the manifest's terms do not cover the log
     for line in opened.lines:
         term = entry_term(line)
         if not runs or runs[-1][1] != term:
@@ -273,7 +271,7 @@ def recovered_terms(
 
 
 def report(world: World, opened: Opened, catalog: Catalog, started: float) -> None:
-    """Say in the server's log what a start has found."""
+    """Write the outcome of recovery to the server log."""
     log = world.log.bind(component="RECOVERY")
     if opened.cut is not None and opened.cut[2] != ONLY_BLANKS:
         path, line, reason = opened.cut

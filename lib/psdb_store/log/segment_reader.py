@@ -1,4 +1,4 @@
-"""Reading entries back from the log's segments, and verifying that they are one chain."""
+"""Reading of log entries from segment files, and verification of their hash chain."""
 
 from __future__ import annotations
 
@@ -12,22 +12,19 @@ from psdb_store.log.segments import Segment, entry_index, entry_previous
 from psdb_world.ports import Disk
 
 READ_THREAD: Final = "journal-read"
-"""Readers of the log's past do not delay its writes."""
+"""Reads use their own thread, so that they do not delay log writes."""
 _VERIFY_ENTRIES: Final = 10_000
 _VERIFY_BLOCK_BYTES: Final = 1024 * 1024
 _VERIFY_SLICE: Final = 1000
-"""Entries between two turns of the loop."""
+"""Entries verified between yields to the event loop."""
 
 
 class SegmentReader:
-    """Reads the segments of one log, which the journal adds to and takes from meanwhile.
+    """Reads log segments while the journal concurrently appends and removes them.
 
     Args:
-        disk: The port.
-        folder: Where the segments are.
-        segments: The journal's own list, oldest first.
-        block_bytes: They are read in blocks of this size.
-
+        segments: The journal's live list of segments, oldest first.
+        block_bytes: The size of each read.
     """
 
     def __init__(self, disk: Disk, folder: str, segments: list[Segment], block_bytes: int) -> None:
@@ -37,7 +34,7 @@ class SegmentReader:
         self._block_bytes = block_bytes
 
     async def read(self, after: int, up_to: int) -> list[bytes]:
-        """Return the entry lines above `after` up to `up_to`, which are on disk."""
+        """Return the entry lines with indexes in (after, up_to], which must be on disk."""
         lines: list[bytes] = []
         while after < up_to:
             segment = self._segment_of(after + 1)
@@ -49,7 +46,7 @@ class SegmentReader:
         return lines
 
     async def verify_chain(self, end: int) -> None:
-        """Read all entries up to `end`; see `Journal.verify_chain`."""
+        """Verify all entries up to `end`; see `Journal.verify_chain`."""
         before = self._segments[0].before
         after, link = before.index, before.hash
         while after < end:
@@ -83,7 +80,8 @@ class SegmentReader:
         rest = b""
         lines: list[bytes] = []
         while offset < segment.size:
-            # Blocks grow with a line that has no end yet: its beginning is copied for each.
+            # Grow the read size with an unfinished line, because its start is copied after every
+            # read.
             size = max(block_bytes or self._block_bytes, len(rest))
             block = await self._disk.submit(READ_THREAD, self._reader(path, offset, size))
             pieces = (rest + block).split(b"\n")
@@ -98,7 +96,7 @@ class SegmentReader:
                     if after < index <= up_to:
                         lines.append(line)
                     if index == up_to:
-                        return lines  # what follows may be being written
+                        return lines  # the following bytes may still be being written
                 start += len(line) + 1
             offset += len(block)
             if not block:

@@ -1,18 +1,18 @@
-"""Journal segments: their names, header lines, local lines, and the scan that verifies them.
+"""The format of write-ahead log segments, and the scan that verifies them during recovery.
 
-A segment `journal/<first index, 16 digits>.jsonl` holds, a line each:
+A segment, `journal/<first index, 16 digits>.jsonl`, has three kinds of lines:
 
 - the header, first: `{"c":…,"psdb":"journal","format":…,"first":…,"previousIndex":…,
   "previousTerm":…,"previousHash":…,"previousSegment":…,"wall":…}`;
-- entries: `{"c":…,"index":…,…,"previous":"<hash of the entry before>"}`, see `entry`;
-- local lines, outside the hash chain: `{"c":…,"local":{"durable":…,"commit":…}}`.
+- entries: `{"c":…,"index":…,…,"previous":"<hash of the previous entry>"}`, see `entry`;
+- marker lines, which are not replicated or hashed: `{"c":…,"local":{"durable":…,"commit":…}}`.
 
-The header's format is the highest of the segment's entries, so that a version of PSDB that cannot
-read one refuses the log before it looks at any. An entry of a higher format begins a new segment.
+The header's format is the highest entry format in the segment, so an older version of PSDB rejects
+the log before it reads any entry. An entry in a newer format starts a new segment.
 
-The scan decides between two kinds of a bad line. If anything sound says that the index expected
-there was durable (the manifest, a later local line, a later header), the file was damaged and
-is refused with file and line. Otherwise a crash tore the tail, and the log is cut there.
+The scan distinguishes corruption from a torn tail. If the manifest, a later marker line or a later
+header shows that the entry expected at a bad line was durable, the file is corrupt, and an error
+names the file and line. Otherwise a crash tore the tail, and the log is truncated there.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from psdb_store.failures import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, is_sound, line_hash, seal
 
 FORMAT: Final = 3
-"""The newest format of entries; see `entry` for what differs."""
+"""The newest entry format; `entry` describes the differences."""
 WITH_PREPARED: Final = 3
-"""The first format that has prepared transactions."""
+"""The first entry format that supports prepared transactions."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
 ONLY_BLANKS: Final = "the file ends in blanks"
 
@@ -47,7 +47,7 @@ _MARK_BYTES: Final = 64 * 1024
 
 
 class Position(Struct, frozen=True):
-    """A place in the log: an entry's index, its term, the hash of its line."""
+    """A log position: an entry's index, its term and the hash of its line."""
 
     index: int
     term: int
@@ -55,21 +55,21 @@ class Position(Struct, frozen=True):
 
 
 START: Final = Position(0, 0, HASH_ZERO)
-"""Before the first entry."""
+"""The position before the first entry."""
 
 
 @dataclass(slots=True)
 class Segment:
-    """One file of the journal.
+    """One file of the write-ahead log.
 
     Attributes:
-        name: File name.
+        name: The file name.
         before: Position of the last entry before this segment.
+        previous: Name of the previous segment, without its extension.
         wall_ms: Wall time of its creation.
-        size: Bytes, header included.
-        marks: Indexes and offsets of some lines, where reading may begin.
-        format: The highest format of entries that it may hold.
-
+        size: Size in bytes, including the header.
+        marks: A sparse index from log index to file offset.
+        format: The highest entry format that the segment may contain.
     """
 
     name: str
@@ -82,27 +82,26 @@ class Segment:
 
     @property
     def next_mark(self) -> int:
-        """The offset from which on a line gets a mark."""
+        """The offset at or after which the next line is added to `marks`."""
         return self.marks.offsets[-1] + _MARK_BYTES if self.marks.offsets else 0
 
     def mark(self, index: int, offset: int) -> None:
-        """Note where an entry's line begins, if the last mark is far enough away."""
+        """Add an entry's offset to `marks` if it is far enough from the previous mark."""
         if offset >= self.next_mark:
             self.marks.add(index, offset)
 
     def offset_before(self, index: int) -> int:
-        """Return an offset at or before the entry's line where a line begins."""
+        """Return the offset of a line that starts at or before the given entry."""
         count = self.marks.count_to(index)
         return self.marks.offsets[count - 1] if count else 0
 
 
 def segment_name(first_index: int) -> str:
-    """File name of the segment that begins with this entry."""
+    """Return the file name of the segment that starts at this index."""
     return f"{first_index:016d}.jsonl"
 
 
 def header_line(segment: Segment) -> bytes:
-    """Make a segment's first line."""
     header = {
         "psdb": "journal",
         "format": segment.format,
@@ -117,12 +116,12 @@ def header_line(segment: Segment) -> bytes:
 
 
 def local_line(durable: int, commit: int) -> bytes:
-    """Make the line that says how much of the log is known to be durable and committed."""
+    """Return a marker line, which records the durable and commit indexes."""
     return seal(b'"local":{"durable":%d,"commit":%d}}' % (durable, commit))
 
 
 def parse_header(path: str, line: bytes) -> Segment | None:
-    """Read a header line (without newline); None when it is damaged or none."""
+    """Parse a header line without its newline; None if it is corrupt or not a header."""
     if not is_sound(line) or not line.startswith(_HEADER, PREFIX_BYTES):
         return None
     header: dict[str, Any] = orjson.loads(line)
@@ -134,55 +133,54 @@ def parse_header(path: str, line: bytes) -> Segment | None:
 
 
 def entry_index(line: bytes) -> int:
-    """Return the index that an entry's line carries; 0 for any other line."""
+    """Return the index of an entry line; 0 for any other line."""
     if not line.startswith(_ENTRY, PREFIX_BYTES):
         return 0
     return int(line[_INDEX_AT : line.index(b",", _INDEX_AT)])
 
 
 def entry_term(line: bytes) -> int:
-    """Return the term in an entry's line."""
     start = line.index(b'"term":', _INDEX_AT) + 7
     return int(line[start : line.index(b",", start)])
 
 
 def entry_commit(line: bytes) -> int:
-    """Return the leader's commit index in an entry's line."""
+    """Return the leader's commit index recorded in an entry line."""
     start = line.index(b'"commit":', _INDEX_AT) + 9
     return int(line[start : line.index(b",", start)])
 
 
 def entry_format(line: bytes) -> int:
-    """Return the format of an entry's line; the first did not say it."""
+    """Return the format of an entry line. Format 1 has no `v` field."""
     kind = line.index(b'"kind":', _INDEX_AT)
     return int(line[kind - 2 : kind - 1]) if line.startswith(b'"v":', kind - 6) else 1
 
 
 def is_membership(line: bytes) -> bool:
-    """Tell whether an entry's line holds a configuration of the replica set."""
+    """Return whether an entry line holds a replica set configuration."""
     return _is_of(line, b'"config"')
 
 
 def is_catalog(line: bytes) -> bool:
-    """Tell whether an entry's line holds catalog changes."""
+    """Return whether an entry line holds catalog changes."""
     return _is_of(line, b'"catalogue"')
 
 
 def _is_of(line: bytes, kind: bytes) -> bool:
-    # Only numbers stand before the kind, so the first such text is the field itself.
+    # Only numeric fields precede `kind`, so the first match is the field itself.
     return line.startswith(kind, line.index(b'"kind":', _INDEX_AT) + 7)
 
 
 def entry_previous(line: bytes) -> str:
-    """Return the hash of the line before, as an entry's line gives it."""
+    """Return the previous entry's hash as recorded in an entry line."""
     return line[-_PREVIOUS_BYTES + 12 : -2].decode("latin-1")
 
 
 def durable_evidence(data: bytes) -> int:
-    """Return the highest index that a sound line in `data` says was durable; 0 when none does.
+    """Return the highest index that a valid line in `data` shows to be durable; 0 if none.
 
-    Local lines are looked for by their shape, not at line starts only: the newline before one may
-    be what is damaged. Nothing within an entry looks like one, since no entry ends that way.
+    Marker lines are matched anywhere, not only at line starts, because the preceding newline may be
+    the corrupt byte. Text inside an entry cannot match, since no entry line ends like a marker.
     """
     evidence = 0
     for found in _LOCAL_SHAPE.finditer(data):
@@ -196,15 +194,14 @@ def durable_evidence(data: bytes) -> int:
 
 @dataclass(slots=True)
 class Scan:
-    """The state of a scan over the segments' lines, in order.
+    """A sequential scan that verifies the lines of the segments.
 
     Attributes:
-        end: Position of the last good entry.
-        commit: Highest commit index seen in sound lines.
-        keep_after: Lines of entries above this index are kept in `lines`.
-        lines: The kept lines, without newline.
-        bad: Path, line number from 1, offset and reason of the first bad line; None if none.
-
+        end: Position of the last valid entry.
+        commit: The highest commit index recorded in valid lines.
+        keep_after: Entries after this index are collected in `lines`.
+        lines: The collected lines, without newlines.
+        bad: The path, 1-based line number, offset and reason of the first bad line, if any.
     """
 
     end: Position
@@ -214,7 +211,7 @@ class Scan:
     bad: tuple[str, int, int, str] | None = None
 
     def segment(self, path: str, segment: Segment, data: bytes) -> None:
-        """Verify a whole segment whose header was read; stop at the first bad line."""
+        """Verify the lines after a segment's header, stopping at the first bad one."""
         lines = data.split(b"\n")
         offset = len(lines[0]) + 1
         complete = len(lines) - 1
@@ -251,13 +248,12 @@ class Scan:
 
 
 def refuse_or_cut(scan: Scan, rest: list[bytes], known_durable: int) -> None:
-    """Raise when the scan's bad line lies at or before an index known to be durable.
+    """Raise StorageDamagedError if the bad line is in the durable part of the log.
 
     Args:
         scan: A scan that found a bad line.
-        rest: What follows it: the remaining bytes of its segment, and all later segments.
-        known_durable: Index of the manifest.
-
+        rest: The remaining bytes of its segment, and the contents of all later segments.
+        known_durable: The manifest's log index.
     """
     assert scan.bad is not None
     path, number, _, reason = scan.bad

@@ -1,1 +1,1 @@
-"""Records in memory: versions, collections, sessions, the catalog."""
+"""The in-memory state: catalog, collections, MVCC record versions, caches and session records."""

@@ -1,4 +1,4 @@
-"""Many new documents at once, for write units and for whoever applies their entries."""
+"""The fast path for bulk inserts, shared by write units and the log applier."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from psdb_store.records.record import Record
 
 
 def takes_batch(c: Collection) -> bool:
-    """Tell whether `insert_batch` asks all that there is to ask of a collection."""
+    """Return whether `insert_batch` checks every constraint that this collection has."""
     return (
         not c.options
         and c.claims is None
@@ -24,9 +24,9 @@ def takes_batch(c: Collection) -> bool:
 def insert_batch(
     c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes], at: int
 ) -> list[Applied] | None:
-    """Enter plain documents, given with their JSON, under the next numbers.
+    """Insert plain documents, given with their JSON, under the next record ids.
 
-    Returns None, with nothing done, when an index refuses one.
+    Returns None, changing nothing, if an index rejects any of them.
     """
     rids = list(range(c.next_rid, c.next_rid + len(raws)))
     ids = dict(zip(order.keys([doc.get("_id", MISSING) for doc in docs]), rids, strict=True))

@@ -1,8 +1,8 @@
-"""A block: the records of neighbouring numbers, and the columns that scans filter them by.
+"""Columnar blocks: records with adjacent ids, and the columns that collection scans filter on.
 
-To find each record by its number, and a value in its document, takes longer than the filter. So
-scans keep both as lists (see `excerpts`). A record that comes or goes ends its block; one that is
-changed is only noted, and the next scan takes its values anew.
+Looking up each record and extracting a field costs more than evaluating the filter, so scans cache
+both as lists (see `excerpts`). An insert or delete invalidates the block. An update only marks the
+record, and the next scan refreshes its values.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from psdb_store.records.record import Record
 
 BLOCK_BITS: Final = 8
 DECODED_FACTOR: Final = 8
-"""So many times its bytes a decoded document takes."""
+"""Approximate memory use of a decoded document, as a multiple of its BSON size."""
 _CHANGES_MAX: Final = 1 << BLOCK_BITS
-"""Each change adds to a block's size and to the types of its columns; then it is made anew."""
+"""Updates after which a block is rebuilt, since each can grow it and widen its column types."""
 _RID: Final = attrgetter("rid")
 _COLUMN_BYTES: Final = 500
 _PLACE_BYTES: Final = 16
@@ -39,16 +39,15 @@ _VALUE_BYTES: Final = {
     int: 32,
     str: 64,
 }
-"""What a value of each takes, beside a string's characters."""
+"""Approximate memory use of a value of each type, excluding the characters of a string."""
 
 
 class Block:
-    """The latest versions of its records.
+    """The latest versions of the records in one range of record ids.
 
     Attributes:
-        columns: Of their documents, once `catch_up` has agreed.
-        size_bytes: About what it keeps in memory.
-
+        columns: Field values by path. Valid only after `catch_up` has returned True.
+        size_bytes: Estimated memory use.
     """
 
     __slots__ = ("_changed", "_changes", "columns", "records", "size_bytes")
@@ -61,19 +60,19 @@ class Block:
         self._changes = 0
 
     def places_after(self, rid: int) -> range:
-        """Return the places of the records behind a number."""
+        """Return the positions of the records whose id is greater than `rid`."""
         records = self.records
         is_whole = not records or records[0].rid > rid
         return range(0 if is_whole else bisect_right(records, rid, key=_RID), len(records))
 
     def add_columns(self, documents: list[Document], paths: frozenset[str]) -> None:
-        """Make those that it lacks."""
+        """Build the columns that are missing for `paths`."""
         fresh = columns_of(documents, paths.difference(self.columns))
         self.size_bytes += sum([_bytes_of(column, self.records) for column in fresh.values()])
         self.columns |= fresh
 
     def replace(self, record: Record) -> bool:
-        """Take another version of a record; False when the block is not worth keeping."""
+        """Store a new version of a record; return False if the block should be discarded."""
         place = bisect_left(self.records, record.rid, key=_RID)
         self.records[place] = record
         self._changed.append(place)
@@ -81,7 +80,7 @@ class Block:
         return self._changes < _CHANGES_MAX
 
     def catch_up(self) -> bool:
-        """Bring the columns up to date; with False they are of no more use."""
+        """Refresh the columns of updated records; return False if they must be rebuilt."""
         if not self._changed:
             return True
         places, self._changed = sorted(set(self._changed)), []

@@ -1,24 +1,24 @@
-"""The catalog: which collections there are, and the entries that change it.
+"""The catalog of collections, and the replay of the log entries that change it.
 
-A catalog change is an effect `c` of an entry of kind `catalog`; its `o` is one of
+A catalog change is a `c` effect in an entry of kind `catalogue`. Its `o` field is one of:
 
 | document | effect |
 |---|---|
-| `{create: name, options, idIndex?}` | a new collection with the effect's `ui` |
-| `{drop: name, view?}` | the collection, or view, is gone |
-| `{dropDatabase: 1}` | closes an entry that dropped all collections of a database |
-| `{renameCollection: ns, to: ns, uuid?}` | new name; a new uuid between databases |
-| `{collMod: name, options, before, asked?}` | the collection's new options, and the old |
-| `{collMod: name, index, spec, before, options, asked?}` | an index's whole new specification |
-| `{createIndexes: name, spec}` | a finished index |
-| `{dropIndexes: name, index, spec}` | an index is gone |
-| `{membership: {…}}` | the replica set's configuration (an entry of kind `config`) |
-| `{forgetSessions: [lsid, …]}` | retryable-write records of idle sessions are dropped |
+| `{create: name, options, idIndex?}` | creates a collection whose UUID is the effect's `ui` |
+| `{drop: name, view?}` | drops a collection or view |
+| `{dropDatabase: 1}` | ends an entry that dropped all collections of a database |
+| `{renameCollection: ns, to: ns, uuid?}` | renames; the UUID changes between databases |
+| `{collMod: name, options, before, asked?}` | replaces the options; `before` has the old ones |
+| `{collMod: name, index, spec, before, options, asked?}` | replaces an index's specification |
+| `{createIndexes: name, spec}` | adds a finished index |
+| `{dropIndexes: name, index, spec}` | drops an index |
+| `{membership: {…}}` | replica set configuration (in an entry of kind `config`) |
+| `{forgetSessions: [lsid, …]}` | removes the retryable-write records of idle sessions |
 
-What a `collMod` `asked` for is for readers of the log. Logs of earlier versions do not have it.
+`asked` is the client's `collMod` request, kept for oplog readers. Earlier versions did not log it.
 
-Applying is the same on the leader when the entry is committed, on other members, and in recovery;
-only who fills a new index differs.
+The leader, followers and recovery all apply a change with the same code, once its entry is
+committed. They differ only in how a new index is filled.
 """
 
 from __future__ import annotations
@@ -40,14 +40,13 @@ ID_INDEX_SPEC: Final[Document] = {"v": 2, "key": {"_id": 1}, "name": "_id_"}
 
 
 class Catalog:
-    """All collections, by name and by uuid.
+    """All collections, by name and by UUID.
 
     Attributes:
-        by_name: Per database its collections by name.
-        by_uuid: Collections by the sixteen bytes of their uuid.
-        discarded: Data files of dropped collections, removed after the next checkpoint.
-        on_name_left: Called with the namespace of a collection that no longer has it.
-
+        by_name: Collections by database name, then by collection name.
+        by_uuid: Collections by the 16 bytes of their UUID.
+        discarded: Data files of dropped collections, to be removed after the next checkpoint.
+        on_name_left: Called with the old namespace of a collection that is dropped or renamed.
     """
 
     def __init__(self, sessions: SessionTable) -> None:
@@ -58,11 +57,10 @@ class Catalog:
         self.on_name_left: Callable[[str], None] = lambda _: None
 
     def all(self) -> list[Collection]:
-        """Return every collection and view that is kept in files."""
+        """Return all persistent collections and views."""
         return [c for of_db in self.by_name.values() for c in of_db.values() if not c.virtual]
 
     def add(self, c: Collection) -> None:
-        """Enter a collection under its name and uuid."""
         self.by_name.setdefault(c.db, {})[c.name] = c
         self.by_uuid[bytes(c.uuid)] = c
 
@@ -77,14 +75,11 @@ class Catalog:
     # -- applying --------------------------------------------------------------------------------
 
     def apply(self, ns: str, uuid: bytes, change: Document, wall_ms: int) -> None:
-        """Apply one catalog change; a new index is left empty.
+        """Apply one catalog change. A new index is left empty.
 
         Args:
-            ns: The effect's namespace.
-            uuid: The effect's collection.
-            change: The effect's `o`.
+            ns, uuid, change: The effect's `ns`, `ui` and `o` fields.
             wall_ms: The entry's wall time.
-
         """
         verb = next(iter(change))
         _APPLY[verb](self, ns, uuid, change, wall_ms)
@@ -134,10 +129,10 @@ class Catalog:
             self._sessions.put(SessionId.read(lsid), None)
 
     def _membership(self, _ns: str, _uuid: bytes, _change: Document, _wall_ms: int) -> None:
-        """Nothing is left to do: a configuration counts from when it is in the log."""
+        """Do nothing: a configuration takes effect as soon as it is in the log."""
 
     def _drop_database(self, _ns: str, _uuid: bytes, _change: Document, _wall_ms: int) -> None:
-        """Nothing is left to do: the entry's other effects dropped every collection."""
+        """Do nothing: the entry's other effects have dropped every collection."""
 
 
 _Apply = Callable[[Catalog, str, bytes, Document, int], None]
@@ -156,12 +151,12 @@ _APPLY: Final[dict[str, _Apply]] = {
 
 
 def make_collection(db: str, name: str, uuid: bytes, options: Document) -> Collection:
-    """Make an empty collection without indexes."""
+    """Create an empty collection with no indexes."""
     return Collection(db, name, uuid, options, compile_collation(options.get("collation")))
 
 
 def attach_index(c: Collection, index: Index) -> None:
-    """Enter a ready index into its collection."""
+    """Add a ready index to a collection."""
     c.indexes[index.name] = index
     if isinstance(index, IdIndex):
         c.id_index = index
@@ -169,7 +164,7 @@ def attach_index(c: Collection, index: Index) -> None:
 
 
 def collection_fields(c: Collection, fragment: Callable[[Document], Any]) -> dict[str, Any]:
-    """Return a collection's part of the manifest, without its files."""
+    """Return a collection's manifest entry, without its files."""
     return {
         "ns": c.ns,
         "uuid": c.uuid.hex(),

@@ -1,9 +1,10 @@
-"""A collection in memory: records by number, numbers by `_id`, indexes, what is not yet saved.
+"""An in-memory collection: its records, `_id` table, indexes and dirty set.
 
-Natural order is the order of record numbers, which ascend with insertion and are never used
-twice. The methods that change records are for the write unit, undo and recovery: they keep
-records, `_id` table, natural order, counters and the set of unsaved records together. Index
-upkeep is separate, because recovery fills indexes at the end.
+Natural order is record id order. Ids increase with each insert and are never reused.
+
+The methods that modify records are for write units, undo and recovery. They keep the records, the
+`_id` table, the natural order, the counters and the dirty set consistent. Secondary indexes are
+maintained separately, because recovery fills them at the end.
 """
 
 from __future__ import annotations
@@ -34,30 +35,31 @@ _ORDER_SLACK = 1024
 
 
 class Collection:
-    """One collection or view.
+    """A collection or view.
 
     Attributes:
-        db, name, ns: Names.
-        uuid: Sixteen bytes, subtype 4; a new one after drop and create.
-        options: As given to `create` (and `collMod`).
-        indexes: Ready indexes by name, `_id_` first.
-        building: Indexes being built; writes keep them up to date.
-        busy: Awaitable while a catalog operation has the collection; writers wait, then look
-            the collection up again.
-        virtual: It shows something that is kept elsewhere: never logged nor saved.
-        dropped: It is no longer in the catalog.
-        changed_at: When it or an index of it was changed last here, as a cluster time's number.
+        uuid: A subtype 4 binary. It changes if the collection is dropped and recreated.
+        options: The options given to `create` and `collMod`.
+        indexes: The ready indexes by name, `_id_` first.
+        building: The indexes being built. Writes maintain them too.
+        secondary: The ready and building indexes other than `_id_`.
+        busy: Set during a catalog change. Writers await it, then look the collection up again.
+        virtual: Whether it only presents data stored elsewhere, and so is never logged or saved.
+        dropped: Whether it has been removed from the catalog.
+        changed_at: Cluster time, as an integer, of this member's last catalog change to it.
         count: Number of documents.
-        data_size_bytes: Sum of the documents' BSON.
-        rewrite: The next checkpoint writes its data file anew, however little garbage is in it.
-        claims: What open transactions keep others from changing, None where that is nothing.
-        excerpts: What scans have decoded of it, once it is large.
-        scans: How often a plan looked at all documents (the planner counts).
-        usage: What the server counts about its use under its present name.
-        is_timeseries, is_clustered: From the options that never change.
-        is_view, is_capped: From the options.
-        collation: Compiled default collation, None for the binary order.
-
+        data_size_bytes: Total BSON size of the documents.
+        records: The latest version of each record, by record id.
+        ids: Record ids by `_id` key.
+        tombstones: The deletion time and last version of deleted records that are still visible.
+        dirty: The records changed since the last checkpoint; None marks a deletion.
+        saved_rid: The highest record id that a checkpoint may have saved.
+        rewrite: Forces the next checkpoint to compact the data file.
+        claims: The write intents of open transactions; None if there are none.
+        excerpts: The cache of fields and columns decoded by scans.
+        scans: Number of collection scans, maintained by the planner.
+        usage: The server's usage statistics. Reset by a rename.
+        collation: The compiled default collation; None means binary comparison.
     """
 
     def __init__(
@@ -99,7 +101,7 @@ class Collection:
         self.rename(db, name, uuid)
 
     def rename(self, db: str, name: str, uuid: bytes) -> None:
-        """Take a name and a uuid."""
+        """Set the name and UUID, and precompute the prefixes of log effects."""
         self.usage: Any = None
         self.db = db
         self.name = name
@@ -116,32 +118,30 @@ class Collection:
 
     @property
     def collection(self) -> Collection:
-        """The collection that this is a state of: the latest one is the collection itself."""
+        """The collection itself, so that it can serve as its own latest `State`."""
         return self
 
     @property
     def is_view(self) -> bool:
-        """Whether it is a view: a name for a pipeline, without records."""
         return "viewOn" in self.options
 
     @property
     def keeps_images(self) -> bool:
-        """The log keeps what its documents were before each change."""
+        """Whether the log records the pre-image of each update and delete."""
         return "changeStreamPreAndPostImages" in self.options
 
     @property
     def is_capped(self) -> bool:
-        """Whether old documents make room for new ones."""
         return bool(self.options.get("capped", False))
 
     @property
     def storage_size_bytes(self) -> int:
-        """Bytes of its data file at the last checkpoint."""
+        """Size of the data file at the last checkpoint."""
         return self.data.size if self.data is not None else 0
 
     @property
     def index_size_bytes(self) -> int:
-        """Estimate of what its indexes take in memory."""
+        """Estimated memory use of the indexes."""
         return sum(index.size_bytes for index in self.indexes.values())
 
     # -- reading -------------------------------------------------------------------------------
@@ -156,18 +156,18 @@ class Collection:
         return None if rid is None else self.records[rid]
 
     def rid_of(self, id_key: bytes) -> int | None:
-        """Return the number of the record with this `_id` key."""
+        """Return the id of the record with this `_id` key."""
         return self.ids.get(id_key)
 
     def get(self, rid: int) -> Record | None:
-        """Return the latest version of a record, None when it was deleted."""
+        """Return the latest version of a record, or None if it does not exist."""
         return self.records.get(rid)
 
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
-        """Return up to `limit` records in natural order behind record `after` (None: the first).
+        """Return up to `limit` records in natural order, resuming after record id `after`.
 
-        An empty list means the end; a shorter one does not. Records deleted between two batches
-        do not disturb the position.
+        Only an empty list signals the end. Deleting records between batches does not affect the
+        position.
         """
         records = self.records
         if type(records) is LazyRecordMap and records.is_whole:
@@ -175,7 +175,8 @@ class Collection:
         found: list[Record] = []
         from_start = after is None and not reverse
         if from_start:
-            # Where the oldest go first, as in capped collections, the front is full of holes.
+            # Skip the ids of deleted records at the front, which accumulate in capped collections
+            # and queues.
             after = self._first_rid - 1
         for rids in self.rid_slices(after, limit, reverse=reverse):
             found += filter(None, map(records.get, rids))
@@ -197,17 +198,17 @@ class Collection:
         limit: int,
         **bounds: Any,
     ) -> list[tuple[bytes, int]]:
-        """Return at most `limit` entries of an index; fewer mean the end. See `Index.scan`."""
+        """Return up to `limit` index entries; fewer signal the end. See `Index.scan`."""
         return index.scan(low, high, after=after, limit=limit, **bounds)
 
     def warm(self, records: list[Record]) -> None:
-        """Read back what is not in memory of records that are about to be looked at, at once."""
+        """Read the evicted ones among these records back from disk, in one batch."""
         data = self.data
         if data is not None and data.home.cold:
             data.home.read_back_all(records)
 
     def decoded(self, records: list[Record], paths: frozenset[str] | None) -> list[Document]:
-        """Return documents for one who reads only these paths of them; None and "" are all."""
+        """Return documents that contain at least `paths`. None or a "" path means all fields."""
         if self.data_size_bytes <= HOT.bytes_max or paths is None or "" in paths:
             return documents_of(records)
         if self.excerpts is None:
@@ -215,9 +216,9 @@ class Collection:
         return self.excerpts.of(records, paths)
 
     def block_after(self, after: int, paths: frozenset[str]) -> tuple[Block, int] | None:
-        """Return the block of the next record, with the columns of these paths, and its end.
+        """Return the block that holds the next record, with columns for `paths`, and its last id.
 
-        None is the collection's end.
+        Returns None at the end of the collection.
         """
         numbers = self._order
         start = bisect_right(numbers, after)
@@ -247,7 +248,7 @@ class Collection:
     def rid_slices(
         self, after: int | None, size: int, *, reverse: bool = False
     ) -> Iterator[array[int]]:
-        """Yield slices of record numbers in natural order, tombstones' and vanished ones' too."""
+        """Yield batches of record ids in natural order, including ids of deleted records."""
         numbers = self._order
         if reverse:
             end = len(numbers) if after is None else bisect_left(numbers, after)
@@ -264,7 +265,7 @@ class Collection:
     # -- changing records ------------------------------------------------------------------------
 
     def put(self, record: Record, id_key: bytes, unsaved: Record | bytes | None) -> None:
-        """Enter a new record; `unsaved` is its JSON where there is one, else the record."""
+        """Add a new record. `unsaved` is its JSON if available, otherwise the record itself."""
         rid = record.rid
         numbers = self._order
         if not numbers or rid > numbers[-1]:
@@ -286,14 +287,14 @@ class Collection:
     def extend(
         self, ids: dict[bytes, int], records: list[Record], lines: list[bytes], size: int
     ) -> None:
-        """Enter records with the next numbers, as `put` would one by one."""
+        """Add records with the next consecutive ids; equivalent to `put` for each."""
         rids = ids.values()
         self._order.extend(rids)
         self.records.update(zip(rids, records, strict=True))
         self.dirty.update(zip(rids, lines, strict=True))
         self.ids.update(ids)
         if self.excerpts is not None:
-            self.excerpts.written(self.next_rid)  # no later block has anything yet
+            self.excerpts.written(self.next_rid)  # later blocks are still empty
         index = self.id_index
         if index is not None and index.is_built:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
@@ -303,7 +304,7 @@ class Collection:
         self.data_size_bytes += size
 
     def replace(self, record: Record, old: Record) -> None:
-        """Put another version in a record's place."""
+        """Replace the latest version of a record."""
         if old.home is not None:
             old.home.let_go(old)
         self.records[record.rid] = record
@@ -313,7 +314,7 @@ class Collection:
         self.data_size_bytes += len(record.raw) - len(old.raw)
 
     def take_out(self, record: Record, id_key: bytes, at: int) -> None:
-        """Delete a record; its last version stays as a tombstone until `forget_tombstone`."""
+        """Delete a record. Its last version remains as a tombstone until `forget_tombstone`."""
         if record.home is not None:
             record.home.let_go(record)
         rid = record.rid
@@ -341,14 +342,14 @@ class Collection:
             index.discard((id_key,), rid)
 
     def forget_tombstone(self, rid: int) -> None:
-        """Nobody can see the deleted record any more."""
+        """Discard the tombstone of a deleted record that no reader can see any longer."""
         if self.tombstones.pop(rid, None) is not None:
             self._stale += 1
             if self._stale > _ORDER_SLACK and self._stale * 2 > len(self._order):
                 self.tidy_order()
 
     def tidy_order(self) -> None:
-        """Drop the numbers of vanished records from the natural order, and free their room."""
+        """Remove the ids of purged records from the natural order, and release their memory."""
         records, tombstones = self.records, self.tombstones
         self._order = array("q", [n for n in self._order if n in records or n in tombstones])
         for table in (records, self.ids, tombstones):
@@ -358,7 +359,7 @@ class Collection:
         self._stale = 0
 
     def undo_put(self, record: Record, id_key: bytes) -> None:
-        """Take back a `put`; puts are undone last first."""
+        """Undo a `put`. Puts must be undone in reverse order."""
         rid = record.rid
         del self.records[rid]
         self._unlink(id_key, rid)
@@ -372,7 +373,7 @@ class Collection:
         self.data_size_bytes -= len(record.raw)
 
     def undo_take_out(self, record: Record, id_key: bytes) -> None:
-        """Take back a deletion."""
+        """Undo a deletion."""
         rid = record.rid
         del self.tombstones[rid]
         if rid < self._first_rid:
@@ -388,9 +389,9 @@ class Collection:
         return self.key_of(record.document(), record.rid)
 
     def key_of(self, doc: Document, rid: int) -> bytes:
-        """Return the key under which a document is found again: of its `_id`.
+        """Return a document's key in `ids`, which is normally the key of its `_id`.
 
-        Measurements may share an `_id`, so a time-series collection knows them by their number.
+        Time series measurements may share an `_id`, so they are keyed by record id instead.
         """
         if self.is_timeseries:
             return rid.to_bytes(8, "big")
@@ -399,7 +400,7 @@ class Collection:
     def load(
         self, records: MutableMapping[int, Record], rids: array[int], data_size_bytes: int
     ) -> None:
-        """Take over all records of a data file, and their numbers in order; `ids` has them."""
+        """Install the records of a data file and their sorted ids. `ids` is already filled."""
         self.records, self._order, self.excerpts = records, rids, None
         self._first_rid = 0
         self.count = len(rids)
@@ -410,13 +411,13 @@ class Collection:
     # -- indexes -------------------------------------------------------------------------------
 
     def index_list_changed(self) -> None:
-        """Recompute which indexes writes keep up, after a change to `indexes` or `building`."""
+        """Recompute `secondary` after a change to `indexes` or `building`."""
         ready = [index for name, index in self.indexes.items() if name != "_id_"]
         self.secondary = ready + list(self.building.values())
 
 
 def _shrink(table: dict[Any, Any]) -> None:
-    """Fit a dictionary to its content: by itself it keeps the room of what was deleted."""
+    """Release a dictionary's unused capacity, which deletions alone never do."""
     content = dict(table)
     table.clear()
     table.update(content)

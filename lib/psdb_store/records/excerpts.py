@@ -1,11 +1,11 @@
-"""The fields that scans read, decoded, of collections too large to be kept decoded as a whole.
+"""A cache of the decoded fields that collection scans read.
 
-To decode a document takes ten times as long as to filter it. A scan of more than the cache of
-decoded documents holds would find none of them there, and push out those of all other readers. So
-it keeps only the fields that it needs, for as long as scans go on, within a bound for the process.
-Records never change: an excerpt is never out of date, it only stops being asked for.
+Decoding a document takes ten times as long as filtering it. A scan of a collection larger than the
+decoded-document cache would never hit that cache, and would evict the documents of all other
+readers. Such scans cache only the fields that they need, for as long as scans continue, within a
+process-wide limit. Record versions are immutable, so an entry never becomes stale, only unused.
 
-The same bound holds for the `blocks` that filters go over, of smaller collections too.
+The same limit covers the columnar `blocks`, which are also used for small collections.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _FORGOTTEN_AT_ONCE: Final = 10_000
 
 
 class Excerpts:
-    """Those of one collection; all have the same top-level fields, where the document has them."""
+    """The cache of one collection. All cached documents are projected to the same fields."""
 
     bytes_max: ClassVar[int] = 0
     _all: ClassVar[WeakSet[Excerpts]] = WeakSet()
@@ -41,7 +41,7 @@ class Excerpts:
         self._all.add(self)
 
     def of(self, records: list[Record], paths: Iterable[str]) -> list[Document]:
-        """Return for each record a document with at least these paths of it."""
+        """Return, for each record, a document that contains at least these paths."""
         self._used = True
         names = self._names.union([path.partition(".")[0] for path in paths])
         if names != self._names:
@@ -53,7 +53,7 @@ class Excerpts:
             missing = [record for record in records if record not in kept]
         if self._is_full():
             return [kept.get(record) or record.peek() for record in records]
-        shared = {name: name for name in names}  # the decoder makes each name anew
+        shared = {name: name for name in names}  # intern names: the decoder copies each
         for record in missing:
             kept[record] = {
                 shared[name]: value for name, value in record.peek().items() if name in shared
@@ -67,7 +67,7 @@ class Excerpts:
         return kept >= self.bytes_max
 
     def block(self, number: int) -> Block | None:
-        """Return a block that is kept, up to date."""
+        """Return a cached block, refreshed, or None."""
         self._used = True
         found = self._blocks.get(number)
         if found is None:
@@ -84,8 +84,8 @@ class Excerpts:
     def fill(
         self, number: int, block: Block, documents: list[Document], paths: frozenset[str]
     ) -> None:
-        """Give a block the columns of some paths, and keep it while there is room."""
-        if not paths <= self._paths and self._is_full():  # those of earlier filters give way
+        """Add the columns for `paths` to a block, and cache it if there is space."""
+        if not paths <= self._paths and self._is_full():  # evict earlier filters' columns
             self._blocks, self._block_bytes, self._paths = {}, 0, frozenset()
         self._paths |= paths
         self.written(number << BLOCK_BITS)
@@ -95,19 +95,19 @@ class Excerpts:
             self._block_bytes += block.size_bytes
 
     def replaced(self, record: Record) -> None:
-        """Note a record's new version."""
+        """Store a record's new version in its block."""
         block = self._blocks.get(record.rid >> BLOCK_BITS)
         if block is not None and not block.replace(record):
             self.written(record.rid)
 
     def written(self, rid: int) -> None:
-        """Forget the block of a record that has come or gone."""
+        """Invalidate the block of a record that was inserted or deleted."""
         block = self._blocks.pop(rid >> BLOCK_BITS, None)
         if block is not None:
             self._block_bytes -= block.size_bytes
 
     async def tidy(self, documents: int) -> None:
-        """Forget all when no scan came since the last call, or most are of versions long gone."""
+        """Clear the cache if it was unused since the last call or mostly holds old versions."""
         used, self._used = self._used, False
         if used and len(self._kept) <= 2 * documents:
             return

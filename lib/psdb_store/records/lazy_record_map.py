@@ -1,9 +1,9 @@
-"""The records of a large collection after a start: each is made when it is first asked for.
+"""A lazy record table for large collections: `Record` objects are created on first access.
 
-A start has to read every `_id`. To make an object for every line as well would take a fifth of its
-time, and memory for documents that nobody may ever read.
+Startup must read every `_id`. Also creating an object per line would take a fifth of its time, and
+memory for documents that may never be read.
 
-Invariant: a page's records are all in `made`, or none of them is; every access makes its page.
+Invariant: either all or none of a page's records are in `made`. Any access creates the whole page.
 """
 
 from __future__ import annotations
@@ -19,15 +19,14 @@ _PAGE_BITS: Final = 8
 
 
 class LazyRecordMap(MutableMapping[int, Record]):
-    """Records by number, standing in for a dictionary until all are made.
+    """Maps record ids to records, replacing a dictionary until all records are created.
 
     Attributes:
-        made: Those that are.
-
+        made: The records created so far.
     """
 
     def __init__(self, rids: list[int], at: int, home: CachedFile) -> None:
-        """Begin with ascending numbers, whose lines are in a home's file, all of one time."""
+        """Initialize from the sorted ids of records stored in `home`, all with timestamp `at`."""
         self.made: dict[int, Record] = {}
         self._at, self._home = at, home
         self._pages: dict[int, list[int]] = {}
@@ -39,7 +38,7 @@ class LazyRecordMap(MutableMapping[int, Record]):
 
     @property
     def is_whole(self) -> bool:
-        """Whether `made` has all, now and from now on."""
+        """Whether `made` holds every record. Once true, this stays true."""
         return not self._pages
 
     def _with(self, rid: int) -> dict[int, Record]:

@@ -1,12 +1,11 @@
-"""Undo and readers' views: one mechanism, the versions that records keep.
+"""Multi-version concurrency control (MVCC): record versions serve both read views and undo.
 
-Every effect is applied to memory at once. The effects of entries that are not committed form the
-tail; stepping down pops them, last first. What an update or a deletion superseded is kept until
-its entry is committed, no view reads at an earlier time, and the window of history has passed;
-then the older version goes.
+Every effect is applied to memory immediately. The uncommitted entries form the tail, which a
+step-down undoes in reverse order. A version superseded by an update or delete is kept until its
+entry is committed, no view reads at an earlier time, and it has left the history window.
 
-Versions and views are numbered by cluster time, so that one moment is the same on every shard. The
-tail, what was superseded and `Past` are kept in the order of the log.
+Versions and views are identified by cluster time, so a timestamp means the same moment on every
+shard. The tail, the superseded versions and `Past` are kept in log order.
 """
 
 from __future__ import annotations
@@ -29,28 +28,28 @@ from psdb_store.records.sessions import SessionRecord, SessionTable
 from psdb_world.hybrid_clock import number_of, time_of
 
 Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
-"""One effect in memory: where, the new version (None: deleted), the old one (None: inserted)."""
+"""An applied effect: (collection, new version or None if deleted, old version or None if new)."""
 Superseded: TypeAlias = tuple[int, int, int, Collection, Record | None, Record]
-"""Log index, cluster and wall time of a committed entry, where, the new version, the old one."""
+"""A committed effect: (log index, cluster time, wall time, collection, new, old version)."""
 _VERSION_OVERHEAD_BYTES: Final = 350
-"""What a version that is kept takes beside its document: record, tombstone, place in the queue."""
+"""Memory per retained version in addition to its document: record, tombstone and queue slot."""
 
 
 class TailEntry(Struct):
-    """What an entry did, until it is committed.
+    """The undo and commit information of an applied entry that is not committed yet.
 
     Attributes:
         index: Its log index.
-        before: Log position before it.
-        line: Its line, which another leader may commit after this one stepped down.
-        wall: The leader's wall clock in milliseconds.
-        at: Its cluster time as a number: that of the versions it made.
-        applied: Its effects in order.
-        session: Session id and the record before the entry.
-        on_commit: Makes it take effect where that is not at once; `applied` has it from then on.
-        on_undo: Called instead when the entry is undone.
-        changes_catalog: Its effect is on collections and indexes.
-
+        before: The log position before it.
+        line: Its line, kept because another leader may commit it after a step-down.
+        wall: The leader's wall time in milliseconds.
+        at: Its cluster time as an integer, which is the timestamp of the versions it created.
+        applied: Its effects, in order.
+        session: The session id, and that session's record before the entry.
+        on_commit: Applies an entry whose effects are deferred until the commit. It sets `applied`
+            if it modifies records.
+        on_undo: Called instead of `on_commit` if the entry is undone.
+        changes_catalog: Whether it changes collections or indexes.
     """
 
     index: int
@@ -66,21 +65,20 @@ class TailEntry(Struct):
 
 
 class MvccStore:
-    """The uncommitted tail, the open views, and the versions superseded but still needed.
+    """Tracks the uncommitted tail, the open read views and the superseded versions still needed.
 
     Attributes:
-        tail: Entries not committed, oldest first.
-        tail_bytes: Their lines' bytes.
-        horizon: Versions superseded at or before this time may be gone.
-        history_ms: How long committed history is kept for views in the past; 0: not at all.
-        history_bytes: How many bytes of old versions it may keep.
-        held_ms: What is younger stays, however much it is: transactions that have begun on other
-            shards may come for it.
-        past: Index entries of old versions.
-        commit_index: Everything up to it is committed.
-        committed_at, committed_wall, committed_line: Cluster and wall time and line of the last
-            entry committed here.
-
+        tail: The uncommitted entries, oldest first.
+        tail_bytes: Total size of their lines.
+        horizon: Versions superseded at or before this time may have been discarded.
+        history_ms: How long committed history is retained for reads at a past time; 0 disables it.
+        history_bytes: The size limit of that history.
+        held_ms: History younger than this is retained regardless of size, because transactions that
+            began on other shards may still read it.
+        past: The index entries of old versions.
+        commit_index: Index of the last committed entry.
+        committed_at, committed_wall, committed_line: The cluster time, wall time and line of that
+            entry.
     """
 
     def __init__(self, sessions: SessionTable, history_ms: int = 0, history_bytes: int = 0) -> None:
@@ -101,7 +99,7 @@ class MvccStore:
         self.past = Past(self)
 
     def begin(self, index: int, time: Timestamp, wall_ms: int) -> None:
-        """Begin with the state that the data files hold: of what was before it nothing is kept."""
+        """Initialize from a checkpoint, which has no earlier history."""
         self.commit_index = index
         self.committed_wall = wall_ms
         self.committed_at = self.horizon = number_of(time)
@@ -112,19 +110,19 @@ class MvccStore:
         return time_of(self.committed_at)
 
     def push(self, entry: TailEntry) -> None:
-        """Take in an entry just appended."""
+        """Add a newly applied entry to the tail."""
         self.tail.append(entry)
         self.tail_bytes += len(entry.line)
 
     def tail_of(self, c: Collection) -> Iterator[Applied]:
-        """Give the effects on a collection that are not committed, oldest first."""
+        """Yield the uncommitted effects on a collection, oldest first."""
         for entry in self.tail:
             for applied in entry.applied:
                 if applied[0] is c:
                     yield applied
 
     def committed(self, index: int) -> None:
-        """Entries up to `index` are committed: catalog changes take effect, undo is forgotten."""
+        """Commit the entries up to `index`: run deferred effects and drop undo information."""
         tail = self.tail
         self.commit_index = index
         while tail and tail[0].index <= index:
@@ -143,7 +141,7 @@ class MvccStore:
     def pass_through(
         self, index: int, at: int, wall_ms: int, line: bytes, applied: list[Applied]
     ) -> None:
-        """Take in an entry that was committed as it was appended; the tail is empty."""
+        """Account for an entry that was committed as it was appended. The tail must be empty."""
         self.commit_index, self.committed_line = index, line
         self.committed_at, self.committed_wall = at, wall_ms
         if applied:
@@ -154,7 +152,7 @@ class MvccStore:
             self.horizon = at
 
     def _supersede(self, index: int, applied: list[Applied]) -> None:
-        """Keep the versions that the entry committed last has replaced, or let them go."""
+        """Retain or discard the versions that the last committed entry superseded."""
         if not (self._views or self.history_ms):
             forget_superseded(applied)
             return
@@ -165,7 +163,7 @@ class MvccStore:
                 self._kept_bytes += len(old.raw) + _VERSION_OVERHEAD_BYTES
 
     def open_view(self, at: int) -> ReadView:
-        """Register a view at a time; 239 SnapshotTooOld when what it would see is gone."""
+        """Open a read view. Raises SnapshotTooOld (239) if `at` is older than the horizon."""
         if at < self.horizon:
             raise MongoError(
                 Code.SNAPSHOT_TOO_OLD,
@@ -176,33 +174,32 @@ class MvccStore:
         return view
 
     def close_view(self, view: ReadView) -> None:
-        """Forget a view and drop the versions that only it needed."""
+        """Unregister a view and discard the versions that only it needed."""
         self._views.pop(id(view), None)
         self.collect()
 
     @property
     def superseded(self) -> deque[Superseded]:
-        """What committed entries superseded and is kept, oldest first."""
+        """The retained versions that committed entries superseded, oldest first."""
         return self._superseded
 
     @property
     def view_count(self) -> int:
-        """Number of open views."""
         return len(self._views)
 
     @property
     def pause_seconds(self) -> float:
-        """How long a write has to wait, since much more is held than there is room for."""
+        """How long to throttle a write because retained history far exceeds `history_bytes`."""
         room = _CROWDED * self.history_bytes
         if not self.history_ms or self._kept_bytes <= room:
             return 0.0
         return min(_PAUSE_SECONDS_MAX, self._kept_bytes / (room + 1) - 1)
 
     def collect(self, now_ms: int = 0) -> None:
-        """Drop superseded versions that neither a view nor the window of history needs.
+        """Discard the superseded versions that no view needs and that left the history window.
 
-        The window gives way when what it keeps has grown too large, but for what is held. It ends
-        at the last commit, or where nothing is written any more at `now_ms`.
+        The window shrinks when it exceeds `history_bytes`, but never below `held_ms`. It ends at
+        the last commit, or at `now_ms` if that is later, so history also expires on an idle server.
         """
         limit = min([self.committed_at, *(view.at for view in self._views.values())])
         latest_ms = max(self.committed_wall, now_ms)
@@ -230,7 +227,7 @@ class MvccStore:
             self.horizon = max(self.horizon, limit)
 
     def undo_to(self, index: int) -> list[TailEntry]:
-        """Undo the entries above `index`, last first; return them, oldest first."""
+        """Undo the entries after `index` in reverse order; return them, oldest first."""
         undone: list[TailEntry] = []
         while self.tail and self.tail[-1].index > index:
             entry = self.tail.pop()
@@ -246,7 +243,7 @@ class MvccStore:
 
 
 def forget_superseded(applied: list[Applied]) -> None:
-    """Drop the versions that effects superseded: nobody can ask for them."""
+    """Discard the versions that these effects superseded. No reader may need them."""
     for c, new, old in applied:
         if new is not None:
             new.prev = None
@@ -255,7 +252,7 @@ def forget_superseded(applied: list[Applied]) -> None:
 
 
 def undo_effects(applied: list[Applied]) -> None:
-    """Undo effects in memory, last first; indexes included."""
+    """Undo effects on records and indexes, in reverse order."""
     for c, new, old in reversed(applied):
         if new is None:
             assert old is not None
@@ -272,5 +269,5 @@ def undo_effects(applied: list[Applied]) -> None:
 
 
 _CROWDED: Final = 4
-"""What is held may be so many times what there is room for before writes are slowed down."""
+"""Writes are throttled once history exceeds this multiple of `history_bytes`."""
 _PAUSE_SECONDS_MAX: Final = 1.0

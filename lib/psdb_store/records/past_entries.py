@@ -1,8 +1,8 @@
-"""Index entries of versions that are not the latest.
+"""Index entries of old record versions, for index scans in read views.
 
-Indexes hold the latest versions' entries, exactly. What old versions had beside them is worked out
-when a view first reads through an index, so writers and readers of the present never look at it
-(decision 0005).
+Indexes contain exactly the entries of the latest versions. The additional entries of old versions
+are computed when a view first scans an index, so writers and readers of the latest state pay
+nothing for them (decision 0005).
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ _NONE: Final = SortedList()
 
 
 class Past:
-    """Index entries that old versions have and their successors have not, per index in use.
+    """For each index in use, the entries that old versions have and their successors lack.
 
-    Of what is committed they are kept, with the number of versions that have each, and brought up
-    to date at each use; of the tail, which may be undone, they are worked out each time.
+    Entries from committed history are reference-counted and updated incrementally on each use.
+    Entries from the uncommitted tail, which may be undone, are recomputed whenever the tail
+    changes.
     """
 
     def __init__(self, versions: MvccStore) -> None:
@@ -35,7 +36,7 @@ class Past:
         self._of_tail: tuple[tuple[TailEntry, TailEntry, int], dict[int, list[bytes]]] | None = None
 
     def entries(self, c: Collection, index: Index) -> Any:
-        """Return a tree of entries, or an empty one."""
+        """Return the old entries of an index as a sorted collection, possibly empty."""
         tree, uncommitted = self._committed(c, index), self._uncommitted(c, index)
         if not uncommitted:
             return tree
@@ -59,7 +60,7 @@ class Past:
         return tree
 
     def _uncommitted(self, c: Collection, index: Index) -> list[bytes]:
-        """Work it out once for as long as the tail is the same."""
+        """Return the old entries from the uncommitted tail, cached until the tail changes."""
         tail = self._versions.tail
         if not tail:
             self._of_tail = None
@@ -80,7 +81,7 @@ class Past:
         return known[id(index)]
 
     def dropped(self, log_index: int, c: Collection, new: Record | None, old: Record) -> None:
-        """Forget the entries of a version that is dropped."""
+        """Remove the entries of a version that is being discarded."""
         for index, where, tree, upto in self._kept.values():
             if where is c and log_index <= upto[0]:
                 for entry in _lost(index, new, old):
@@ -90,19 +91,19 @@ class Past:
                         del tree[entry]
 
     def clear(self) -> None:
-        """Forget everything: there are no old versions."""
+        """Remove all entries, because no old versions remain."""
         self._kept.clear()
 
 
 def _lost(index: Index, new: Record | None, old: Record) -> list[bytes]:
-    """Entries of a version that its successor has not."""
+    """Return the entries of a version that its successor lacks."""
     tail = old.rid.to_bytes(8, "big")
     kept = dict.fromkeys(version_keys(index, new)) if new is not None else {}
     return [key + tail for key in version_keys(index, old) if key not in kept]
 
 
 def version_keys(index: Index, record: Record) -> list[bytes]:
-    """Keys of a version; a version that an index being built could not take has none."""
+    """Return a version's keys; none if it cannot be indexed, which an index build allows."""
     try:
         return index.keys_of(record.document())
     except MongoError:

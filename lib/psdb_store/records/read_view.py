@@ -1,4 +1,4 @@
-"""A reader's view: the state at one cluster time, through indexes as well."""
+"""MVCC read views: consistent reads of records and indexes at one cluster time."""
 
 from __future__ import annotations
 
@@ -17,14 +17,13 @@ if TYPE_CHECKING:
 
 
 class ReadView:
-    """The state at one cluster time, for as long as the view is open.
+    """The state at one cluster time, readable until the view is closed.
 
-    It is read by record number, by `_id`, in natural order and through any index; a writer that
-    relies on what it read claims the record first.
+    It supports reads by record id, by `_id`, in natural order and through any index. A writer that
+    depends on what it read must call `claim` first.
 
     Attributes:
-        at: The time, as a number.
-
+        at: The cluster time as an integer.
     """
 
     _deleted: Deleted | None = None
@@ -34,7 +33,7 @@ class ReadView:
         self._versions: MvccStore | None = versions
 
     def record_at(self, c: Collection, rid: int) -> Record | None:
-        """Return the version of a record that the view sees, None when there is none."""
+        """Return the visible version of a record, if any."""
         record = c.records.get(rid)
         if record is None:
             tombstone = c.tombstones.get(rid)
@@ -48,7 +47,7 @@ class ReadView:
     def scan(
         self, c: Collection, after: int | None, limit: int, reverse: bool = False
     ) -> list[Record]:
-        """Return up to `limit` records that the view sees, as `Collection.scan` does."""
+        """Return up to `limit` visible records, like `Collection.scan`."""
         found: list[Record] = []
         for rids in c.rid_slices(after, limit, reverse=reverse):
             seen = [self.record_at(c, rid) for rid in rids]
@@ -60,11 +59,11 @@ class ReadView:
         return found
 
     def by_id(self, c: Collection, id_key: bytes) -> Record | None:
-        """Return the version of the document with this `_id` key that the view sees."""
+        """Return the visible version of the document with this `_id` key, if any."""
         rid = c.ids.get(id_key)
         record = None if rid is None else self.record_at(c, rid)
         if record is None and c.tombstones:
-            # Not through the index of `_id`s, which may not be built.
+            # Avoid the `_id_` index, whose tree may not be built.
             assert self._versions is not None, "the view is closed"
             if self._deleted is None:
                 self._deleted = Deleted()
@@ -85,10 +84,10 @@ class ReadView:
         reverse: bool = False,
         limit: int,
     ) -> list[tuple[bytes, int]]:
-        """Return about `limit` (key, rid) between two bounds, as the index was at the view.
+        """Return about `limit` (key, record id) pairs of the index as of the view's time.
 
-        Arguments are those of `Index.scan`. An empty list means the end; there may be more than
-        `limit` where old versions add entries.
+        The arguments are those of `Index.scan`. An empty list signals the end. Entries of old
+        versions can make the result exceed `limit`.
         """
         assert self._versions is not None, "the view is closed"
         bounds: dict[str, Any] = {
@@ -111,7 +110,7 @@ class ReadView:
     def _sees(
         self, c: Collection, index: Index, pair: tuple[bytes, int], latest: dict[Any, None]
     ) -> bool:
-        """Tell whether the version that the view sees of a record has a key."""
+        """Return whether the visible version of a record has this key."""
         key, rid = pair
         record = self.record_at(c, rid)
         if record is None:
@@ -121,9 +120,9 @@ class ReadView:
         return key in version_keys(index, record)
 
     def claim(self, c: Collection, rid: int) -> Record:
-        """Return a record's latest version, to be changed; it has to be the one the view sees.
+        """Return the latest version of a record that the caller is about to modify.
 
-        Raises MongoError 112 when the record was changed since.
+        Raises WriteConflict (112) if the record changed after the view's time.
         """
         record = c.records.get(rid)
         if record is None or record.at > self.at:
@@ -135,7 +134,7 @@ class ReadView:
         return record
 
     def close(self) -> None:
-        """Let go of the versions kept for this view."""
+        """Release the versions retained for this view."""
         versions, self._versions = self._versions, None
         if versions is not None:
             versions.close_view(self)
@@ -148,14 +147,14 @@ class ReadView:
 
 
 class Deleted:
-    """What was deleted since a view, by `_id`; brought up to date when it is asked."""
+    """The records deleted after a view's time, by `_id`. Updated on each lookup."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, bytes], int] = {}
         self._upto = 0
 
     def find(self, versions: MvccStore, view: ReadView, c: Collection, id_key: bytes) -> int | None:
-        """Return the number of the record that had an `_id` key at the view."""
+        """Return the id of the deleted record that had this `_id` key at the view's time."""
         newest = max(self._upto, versions.commit_index)
         gone = (
             (entry.index, entry.at, where, old)
@@ -173,19 +172,19 @@ class Deleted:
                 break
             if view.record_at(where, old.rid) is not None:
                 self._known[id(where), where.id_key_of(old)] = old.rid
-        self._upto = newest  # what is not committed may be undone, and is looked at again
+        self._upto = newest  # uncommitted entries may be undone, so they are rescanned
         return self._known.get((id(c), id_key))
 
 
 def entry_of(pair: tuple[bytes, int]) -> bytes:
-    """Return an index entry as one value, which orders as the entries do."""
+    """Encode a (key, record id) pair as an index entry, for sorting."""
     return pair[0] + pair[1].to_bytes(8, "big")
 
 
 def up_to(
     pairs: list[tuple[bytes, int]], edge: tuple[bytes, int] | None, *, reverse: bool
 ) -> list[tuple[bytes, int]]:
-    """Return the pairs, in order, that do not lie beyond the edge."""
+    """Return the pairs that do not come after `edge` in scan order."""
     if edge is None:
         return pairs
     last = entry_of(edge)

@@ -1,8 +1,8 @@
-"""A record: one version of one document, and the bounded cache of decoded ones.
+"""Records (one version of one document), and the bounded cache of decoded documents.
 
-A record whose bytes are not in memory is a `ColdRecord`: the same object with another class and
-without `raw`, which is read back from its data file when somebody asks
-(`psdb_store.records.record_cache`). So records that are in memory cost no look at whether they are.
+An evicted record is the same object with its class changed to `ColdRecord` and its `raw` slot
+deleted. Accessing `raw` reads it back from the data file (see `record_cache`). Resident records
+therefore need no check for eviction.
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ if TYPE_CHECKING:
     from psdb_store.records.record_cache import CachedFile
 
 NOT_PLAIN: Final[Any] = object()
-"""In the `doc` slot of a record whose bytes only the exact codec reads (never cached)."""
+"""The `doc` value of a record that only the exact codec can decode. Such records are not cached."""
 
 CACHE_BYTES: Final = 8 * 1024 * 1024
-"""Raw bytes whose decoded form is kept, in the whole process (decoded takes 5 to 10 times that)."""
+"""Process-wide limit, in BSON bytes, on cached decoded documents, which take 5 to 10 times that."""
 
 
 class Record(Struct, eq=False, gc=False):
-    """One version of a document; immutable but for what the versions' upkeep cuts off.
+    """One version of a document. Its content is immutable.
 
-    The garbage collector does not know of it: a home lets go of its records when it ends.
+    Records are not tracked by the garbage collector, so a `CachedFile` breaks the reference cycle
+    with its records when it is closed.
 
     Attributes:
-        rid: The record's number in its collection, ascending with time, never used again.
+        rid: The record id within the collection. Ids increase and are never reused.
         raw: The document's BSON.
-        doc: Decoded document while it is hot, or `NOT_PLAIN`; use `document()`.
-        at: Cluster time of the entry that made this version, as a number (`hlc.number_of`).
-        prev: The version before, while somebody may need it.
-        home: The data file's home when it is the record's latest version and saved there, so that
-            its bytes may leave memory; else None.
-
+        doc: The cached decoded document, None, or `NOT_PLAIN`. Use `document()`.
+        at: Cluster time of the entry that created this version, as an integer.
+        prev: The previous version, while a reader or a rollback may need it.
+        home: The data file that holds this version, if it is the latest one and is checkpointed.
+            Only then can it be evicted.
     """
 
     rid: int
@@ -49,12 +49,12 @@ class Record(Struct, eq=False, gc=False):
     prev: Record | None = None
     doc: Any = None
     home: CachedFile | None = None
-    # Without this a record has the size of a dictionary or list, and shares their pools in Python's
-    # allocator. A few of those that live on would keep half of a dropped collection's memory.
+    # Without this field a record would be in the same allocator size class as dictionaries and
+    # lists. A few long-lived ones would then pin half of a dropped collection's memory.
     _padding: None = None
 
     def document(self) -> Document:
-        """Return the decoded document. Callers must not change it."""
+        """Return the decoded document and cache it. Callers must not modify it."""
         doc: Document | None = self.doc
         if doc is None:
             doc = self.doc = decode_plain(self.raw)
@@ -64,7 +64,7 @@ class Record(Struct, eq=False, gc=False):
         return doc
 
     def peek(self) -> Document:
-        """Return the decoded document without keeping it, for passes over everything."""
+        """Return the decoded document without caching it, for full scans."""
         doc: Document | None = self.doc
         if doc is None:
             return decode_plain(self.raw)
@@ -72,12 +72,12 @@ class Record(Struct, eq=False, gc=False):
 
     @property
     def is_plain(self) -> bool:
-        """Whether its bytes are what plain JSON gives back (`bson_codec.is_plain`)."""
+        """Whether its BSON round-trips through plain JSON (see `bson_codec.is_plain`)."""
         return self.doc is not NOT_PLAIN
 
     @property
     def holds_document(self) -> bool:
-        """Whether it is among the hot ones, which keep their bytes."""
+        """Whether its decoded document is cached, which prevents eviction."""
         return type(self.doc) is dict
 
     def __repr__(self) -> str:
@@ -85,17 +85,17 @@ class Record(Struct, eq=False, gc=False):
 
 
 def documents_of(records: list[Record]) -> list[Document]:
-    """Return the decoded documents, without a call for those that are at hand."""
+    """Return the decoded documents, avoiding a method call for those already cached."""
     return [doc if type(doc := one.doc) is dict else one.document() for one in records]
 
 
 class ColdRecord(Record):
-    """A record whose bytes are in its data file only; asking for them makes it a `Record`."""
+    """An evicted record. Accessing `raw` reads it back and turns it into a `Record`."""
 
     def __getattr__(self, name: str) -> Any:
-        """Read the bytes back; called for `raw` only, the slot that is empty.
+        """Read the BSON back from disk. Python calls this only for `raw`, the empty slot.
 
-        Raises StorageDamagedError, or MongoError when the file cannot be read.
+        Raises StorageDamagedError, or MongoError if the file cannot be read.
         """
         home = self.home
         if name != "raw" or home is None:
@@ -104,7 +104,7 @@ class ColdRecord(Record):
 
 
 def cold_records(rids: Iterable[int], at: int, home: CachedFile) -> list[Record]:
-    """Make the records of lines that have not been read."""
+    """Create evicted records for lines that have not been read yet."""
     records: list[Record] = list(
         map(ColdRecord, rids, repeat(b""), repeat(at), repeat(None), repeat(None), repeat(home))
     )
@@ -114,7 +114,7 @@ def cold_records(rids: Iterable[int], at: int, home: CachedFile) -> list[Record]
 
 
 class HotDocuments:
-    """Which records hold their decoded document: first in, first out, bounded by raw bytes."""
+    """A FIFO cache of decoded documents, bounded by their BSON size."""
 
     __slots__ = ("_bytes", "_records", "bytes_max")
 
@@ -124,11 +124,11 @@ class HotDocuments:
         self._records: deque[Record] = deque()
 
     def limit(self, bytes_max: int) -> None:
-        """Keep no more than so many bytes from the next on."""
+        """Set the size limit. It is enforced at the next insertion."""
         self.bytes_max = bytes_max
 
     def keep(self, record: Record) -> None:
-        """Note that a record now holds its document; let the oldest go when it is too much."""
+        """Register a newly decoded record, and evict the oldest ones if the cache is full."""
         self._records.append(record)
         self._bytes += len(record.raw)
         while self._bytes > self.bytes_max:
@@ -137,7 +137,7 @@ class HotDocuments:
             self._bytes -= len(oldest.raw)
 
     def give_way(self, gone: int) -> None:
-        """Let all go when so many records have left the store that a good part may be of those."""
+        """Clear the cache if the `gone` records just removed could be a large part of it."""
         if gone * 4 > len(self._records):
             for record in self._records:
                 record.doc = None

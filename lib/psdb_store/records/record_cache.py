@@ -1,14 +1,14 @@
-"""Records that leave memory: which hold their bytes, and how others get them back.
+"""The record cache: evicts checkpointed records from memory and reads them back on demand.
 
-A record may leave (`Record.home` is set) when it is its document's latest version and a
-checkpoint that is complete has saved it: then the last line for its number in the data file is
-that version. Superseding a record brings its bytes back first and takes `home` away, so old
-versions, undo and everything newer than the last checkpoint never depend on a file.
+A record is evictable (`Record.home` is set) if it is the latest version and a completed checkpoint
+has saved it, so that the last line with its id in the data file is that version. Superseding a
+record first reads it back and clears `home`. Old versions, undo and uncheckpointed changes
+therefore never depend on a file.
 
-What is resident is bounded by bytes. When room is needed, the file with the most resident bytes
-gives, the longest resident first, passing over records that hold their decoded document: so a
-scan over a large collection drives out its own records, and not a small one's. Reading back is
-synchronous, checks the line's checksum and number, and for a batch reads neighbours at once.
+The cache is bounded in bytes. Eviction takes the oldest residents of the file with the most
+resident bytes, skipping records whose decoded document is cached. A scan of a large collection thus
+evicts its own records, not those of a small one. Reads are synchronous, verify each line's checksum
+and record id, and coalesce nearby lines.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ _PAGE_BITS: Final = 10
 _PAGE: Final = 1 << _PAGE_BITS
 _ZEROS: Final = bytes(8 * _PAGE)
 _GAP_BYTES: Final = 16 * 1024
-"""Lines no further apart are read in one piece."""
+"""Lines closer together than this are fetched by one read."""
 _PIECE_BYTES: Final = 1024 * 1024
 _OPEN_FILES: Final = 16
 _STALE_SLACK: Final = 1024
 _SHARE: Final = 64
 _ROOM_BYTES_MAX: Final = 1024 * 1024
-"""Room is made for at least this fraction of the bound at once, but no more than these bytes."""
+"""An eviction frees at least 1/`_SHARE` of the cache or this many bytes, whichever is less."""
 
 
 def packed(numbers: list[int]) -> array[int]:
-    """Return an array of numbers, in a third of the time that its constructor takes."""
+    """Return an int64 array, in a third of the time that the `array` constructor takes."""
     return array("q", struct.Struct(f"{len(numbers)}q").pack(*numbers))
 
 
 class Offsets:
-    """Where the line of each record begins in a data file: eight bytes a number."""
+    """Maps record ids to line offsets in a data file, using eight bytes per id."""
 
     __slots__ = ("_pages",)
 
@@ -54,14 +54,13 @@ class Offsets:
         self._pages: dict[int, array[int]] = {}
 
     def put(self, rid: int, offset: int) -> None:
-        """Note a record's line."""
         page = self._pages.get(rid >> _PAGE_BITS)
         if page is None:
             page = self._pages[rid >> _PAGE_BITS] = array("q", _ZEROS)
         page[rid & (_PAGE - 1)] = offset
 
     def put_all(self, rids: list[int], offsets: list[int]) -> None:
-        """Note the lines of one or more records; of numbers without a gap, a page at a time."""
+        """Store the offsets of a non-empty batch. Consecutive ids are copied a page at a time."""
         if rids != list(range(rids[0], rids[0] + len(rids))):
             for rid, offset in zip(rids, offsets, strict=True):
                 self.put(rid, offset)
@@ -75,23 +74,22 @@ class Offsets:
             at += len(part)
 
     def has(self, rid: int) -> bool:
-        """Tell whether a record has had a line; none begins where the header does."""
+        """Return whether a record has had a line. Offset 0 is the header, so it means none."""
         return rid >> _PAGE_BITS in self._pages and self.get(rid) > 0
 
     def get(self, rid: int) -> int:
-        """Return where the line of a record begins that has one."""
+        """Return the offset of a record that has a line."""
         return self._pages[rid >> _PAGE_BITS][rid & (_PAGE - 1)]
 
 
 class RecordCache:
-    """The bound of one engine's resident records, and its open data files.
+    """The memory budget for an engine's checkpointed records, and its open data files.
 
     Attributes:
-        bytes_max: How many bytes of saved records may be resident.
-        resident_bytes: How many are.
-        reads: Records read back.
-        evictions: Records that left.
-
+        bytes_max: The limit on resident bytes.
+        resident_bytes: BSON size of the checkpointed records in memory.
+        reads: Number of records read back.
+        evictions: Number of records evicted.
     """
 
     def __init__(self, disk: Disk, dbpath: str, bytes_max: int) -> None:
@@ -106,21 +104,21 @@ class RecordCache:
 
     @property
     def records(self) -> int:
-        """Number of records that are not in memory."""
+        """Number of records that are currently evicted."""
         return sum(home.cold for home in self._homes.values())
 
     @property
     def cold_bytes(self) -> int:
-        """Their bytes, as BSON."""
+        """Total BSON size of the evicted records."""
         return sum(home.cold_bytes for home in self._homes.values())
 
     @property
     def has_room(self) -> bool:
-        """Whether records can become resident without any leaving."""
+        """Whether more records can be read in without causing evictions."""
         return self.resident_bytes * 8 < self.bytes_max * 7
 
     def make_room(self, wanted: int) -> None:
-        """Let records leave until `wanted` more bytes fit, as far as any can."""
+        """Evict records until `wanted` more bytes fit or nothing more can be evicted."""
         while self.resident_bytes and self.resident_bytes + wanted > self.bytes_max:
             home = max(self._homes.values(), key=_resident_bytes)
             over = self.resident_bytes + wanted - self.bytes_max
@@ -129,16 +127,16 @@ class RecordCache:
                 return
 
     def enter(self, home: CachedFile) -> None:
-        """Count a home's records from now on."""
+        """Start accounting for a file's records."""
         self._homes[id(home)] = home
 
     def leave(self, home: CachedFile) -> None:
-        """Forget a home and its records: its collection was dropped."""
+        """Stop accounting for a file whose collection was dropped."""
         if self._homes.pop(id(home), None) is not None:
             self.resident_bytes -= home.resident_bytes
 
     def file(self, path: str) -> DiskFile:
-        """Return an open data file; a few stay open."""
+        """Return an open handle for a data file, from a small LRU cache."""
         file = self._files.pop(path, None)
         if file is None:
             full = f"{self._dbpath}/{path}"
@@ -151,7 +149,7 @@ class RecordCache:
         return file
 
     def full_path(self, path: str) -> str:
-        """Return a data file's whole path."""
+        """Return the absolute path of a data file."""
         return f"{self._dbpath}/{path}"
 
     def close_file(self, path: str) -> None:
@@ -161,7 +159,7 @@ class RecordCache:
             file.close()
 
     def close(self) -> None:
-        """Close all files; the records and their homes no longer keep each other."""
+        """Close all files and break the reference cycles between them and their records."""
         for home in self._homes.values():
             home.forget_resident()
         for path in list(self._files):
@@ -169,15 +167,14 @@ class RecordCache:
 
 
 class CachedFile:
-    """The saved records of one collection: where their lines are, which are resident.
+    """The cache state of one data file: its line offsets and its resident records.
 
     Attributes:
         path: The data file, relative to the dbpath.
-        offsets: Where each record's line begins.
-        resident_bytes: Bytes of records of this home that are in memory and may leave.
-        cold: Number of records that are not in memory.
-        cold_bytes: Their bytes.
-
+        offsets: The offset of each record's line.
+        resident_bytes: BSON size of this file's evictable records in memory.
+        cold: Number of evicted records.
+        cold_bytes: Their total BSON size.
     """
 
     __slots__ = (
@@ -198,10 +195,10 @@ class CachedFile:
         self._gone = False
         store.enter(self)
 
-    # -- who is here -----------------------------------------------------------------------------
+    # -- residency -------------------------------------------------------------------------------
 
     def settle(self, record: Record) -> None:
-        """Take in a resident record whose line is in the file."""
+        """Make a resident record evictable, now that its line is in the file."""
         record.home = self
         self._resident.append(record)
         size = len(record.raw)
@@ -209,7 +206,7 @@ class CachedFile:
         self._store.resident_bytes += size
 
     def settle_all(self, warm: list[Record], count: int, size: int) -> None:
-        """Count all records of a file, which have `size` bytes; those not given are cold."""
+        """Account for a loaded file of `count` records and `size` bytes. `warm` are resident."""
         self._resident.extend(warm)
         self.resident_bytes = sum([len(record.raw) for record in warm])
         self._store.resident_bytes += self.resident_bytes
@@ -217,7 +214,7 @@ class CachedFile:
         self.cold_bytes = size - self.resident_bytes
 
     def let_go(self, record: Record) -> None:
-        """Bring the bytes of a record back that is superseded; it stays in memory from now on."""
+        """Make a record that is being superseded permanently resident, reading it if needed."""
         size = len(record.raw)
         record.home = None
         self.resident_bytes -= size
@@ -228,7 +225,7 @@ class CachedFile:
             self._stale = 0
 
     def evict(self, wanted: int) -> int:
-        """Let resident records leave until `wanted` bytes are free; return how many are."""
+        """Evict records until `wanted` bytes are freed; return the number of bytes freed."""
         freed = 0
         queue = self._resident
         for _ in range(len(queue)):
@@ -252,30 +249,30 @@ class CachedFile:
         return freed
 
     def forget_resident(self) -> None:
-        """Refer to no record any more: they refer to this home, and would keep each other."""
+        """Break the reference cycles between this object and its records."""
         self._resident.clear()
 
     def drop(self) -> None:
-        """Read nothing back any more: the collection was dropped."""
+        """Stop serving reads, because the collection was dropped."""
         self._gone = True
         self.forget_resident()
         self._store.leave(self)
         self._store.close_file(self.path)
 
     def move(self, path: str, offsets: Offsets) -> None:
-        """Compaction wrote the lines anew."""
+        """Switch to the file that compaction wrote."""
         self._store.close_file(self.path)
         self.path, self.offsets = path, offsets
 
     # -- reading back ----------------------------------------------------------------------------
 
     def read_back(self, record: Record) -> bytes:
-        """Return a cold record's bytes, which it holds again from now on."""
+        """Make an evicted record resident and return its BSON."""
         self.read_back_all([record])
         return record.raw
 
     def read_back_all(self, records: list[Record]) -> None:
-        """Bring back the bytes of those among a collection's records that are cold."""
+        """Make the evicted ones among these records resident."""
         cold: list[Record] = [one for one in records if one.__class__ is ColdRecord]
         if not cold:
             return
@@ -298,7 +295,7 @@ class CachedFile:
             start = end
 
     def _lines(self, places: list[int]) -> list[bytes]:
-        """Read the lines that begin at these places, ascending and not far apart."""
+        """Read the lines at these offsets, which are sorted and close together."""
         file = self._store.file(self.path)
         first = places[0]
         block = self._read(file, first, places[-1] - first + 2 * self.typical_bytes)
@@ -327,7 +324,7 @@ class CachedFile:
             ) from error
 
     def _take(self, records: list[Record], lines: list[bytes]) -> None:
-        """Give records their bytes, out of lines that are checked."""
+        """Verify the lines and restore the records' BSON from them."""
         text = b"\n".join(lines)
         parsed = parse_lines(text) if are_sound(lines) else []
         if [one.rid for one in parsed] != [record.rid for record in records]:
@@ -359,7 +356,7 @@ class CachedFile:
         self._store.resident_bytes += total
 
     def _damage(self, place: int, reason: str) -> StorageDamagedError:
-        """Name the line that begins at a place."""
+        """Return a corruption error that names the line at this offset."""
         file = self._store.file(self.path)
         number, offset = 1, 0
         while offset < place:

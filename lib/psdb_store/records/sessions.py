@@ -1,4 +1,4 @@
-"""What retryable writes leave behind: per session the last number and its statements' results."""
+"""The session table for retryable writes: each session's latest `txnNumber` and its results."""
 
 from __future__ import annotations
 
@@ -18,21 +18,20 @@ _LINE_RESULT_BYTES_MAX: Final = 64
 
 
 Run: TypeAlias = tuple[int, int, bytes]
-"""The first and last of neighbouring statements with the same result, and that result as BSON."""
+"""Consecutive statements with the same result: (first id, last id, result as BSON)."""
 
 
 class SessionRecord(Struct, eq=False):
-    """A session's last transaction number and the results of its statements. Immutable.
+    """A session's latest transaction number and its statement results. Logically immutable.
 
-    A command of many entries makes a chain of records, each with its entry's statements; they
-    are joined when somebody asks for them, which only a retry, a checkpoint and a migration do.
+    A command that writes many log entries builds a chain with one record per entry. The chain is
+    merged on demand, which only a retry, a checkpoint or a migration causes.
 
     Attributes:
         txn_number: The highest `txnNumber` seen.
-        last_use: Wall time of the last entry, milliseconds since 1970.
-        own: Statements of this record's entry.
-        earlier: The record of the number's earlier entries that is not joined yet.
-
+        last_use: Wall time of the last entry, in milliseconds since 1970.
+        own: The statement results of this record's entry.
+        earlier: The previous record with the same `txn_number`, until the chain is merged.
     """
 
     txn_number: int
@@ -42,10 +41,10 @@ class SessionRecord(Struct, eq=False):
     _span: tuple[float, float] | None = None
 
     def results_about(self, low: float, high: float) -> dict[int, Document]:
-        """Return results by statement id: at least those from `low` to `high`.
+        """Return results by statement id, including at least the ids from `low` to `high`.
 
-        A router may send one command as thousands, and each asks for ids behind all earlier ones.
-        That is answered without a look at those.
+        A router may split one command into thousands, each with ids above all earlier ones. That
+        case is answered without reading the earlier results.
         """
         lowest, highest = self._find_span()
         if high < lowest or highest < low:
@@ -53,7 +52,7 @@ class SessionRecord(Struct, eq=False):
         return unpack_runs([run for run in self.runs if run[0] <= high and low <= run[1]])
 
     def _find_span(self) -> tuple[float, float]:
-        """Return the lowest and the highest id, out of the records since one that knows its own."""
+        """Return the lowest and highest statement id, walking back to the last cached span."""
         lowest, highest = inf, -inf
         record: SessionRecord | None = self
         while record is not None:
@@ -66,7 +65,7 @@ class SessionRecord(Struct, eq=False):
 
     @property
     def runs(self) -> list[Run]:
-        """The statements' results, those of later entries behind the others."""
+        """The results of all statements, in log order."""
         if self.earlier is not None:
             parts: list[list[Run]] = []
             record: SessionRecord | None = self
@@ -89,29 +88,29 @@ class SessionTable:
         self._unsaved: dict[SessionId, None] = {}
 
     def get(self, lsid: SessionId) -> SessionRecord | None:
-        """Return a session's record, None when it wrote nothing retryable."""
+        """Return a session's record, or None if it has made no retryable write."""
         return self._records.get(lsid)
 
     def __len__(self) -> int:
         return len(self._records)
 
     def snapshot(self) -> dict[SessionId, SessionRecord]:
-        """Return a copy of the table (the records are immutable)."""
+        """Return a shallow copy of the table. The records are immutable."""
         return dict(self._records)
 
     def take_unsaved(self) -> list[SessionId]:
-        """Return the sessions that changed since the last call; the caller saves them."""
+        """Return and reset the sessions that changed since the last call, for a checkpoint."""
         unsaved, self._unsaved = self._unsaved, {}
         return list(unsaved)
 
     def give_back(self, lsids: list[SessionId]) -> None:
-        """Note that sessions were not saved after all."""
+        """Mark sessions as unsaved again after a failed checkpoint."""
         self._unsaved = dict.fromkeys(lsids) | self._unsaved
 
     def note(
         self, lsid: SessionId, txn_number: int, runs: list[Run], wall_ms: int
     ) -> SessionRecord | None:
-        """Add an entry's statements; return the record as it was before."""
+        """Add an entry's statement results; return the session's previous record."""
         before = self._records.get(lsid)
         self._unsaved[lsid] = None
         earlier = before if before is not None and before.txn_number == txn_number else None
@@ -119,7 +118,7 @@ class SessionTable:
         return before
 
     def put(self, lsid: SessionId, record: SessionRecord | None) -> None:
-        """Set a session's record as it was before an undone entry; None takes it away."""
+        """Set or restore a session's record. None removes it."""
         self._unsaved[lsid] = None
         if record is None:
             self._records.pop(lsid, None)
@@ -127,7 +126,7 @@ class SessionTable:
             self._records[lsid] = record
 
     def load(self, records: dict[SessionId, SessionRecord]) -> None:
-        """Begin with what a checkpoint saved."""
+        """Initialize the table from a checkpoint."""
         self._records = records
 
     def idle_since(self, wall_ms: int) -> list[SessionId]:
@@ -136,7 +135,7 @@ class SessionTable:
 
 
 def add_run(runs: list[Run], run: Run) -> None:
-    """Put a run at the end, joined with the last one where it goes on with the same result."""
+    """Append a run, merging it into the previous one if it is adjacent with the same result."""
     if runs:
         first, last, result = runs[-1]
         if run[0] == last + 1 and run[2] == result:
@@ -146,7 +145,7 @@ def add_run(runs: list[Run], run: Run) -> None:
 
 
 def pack_statements(statements: dict[int, Document]) -> list[Run]:
-    """Join results by statement id into runs."""
+    """Run-length encode results given by statement id."""
     runs: list[Run] = []
     first = last = 0
     same: Document | None = None
@@ -162,7 +161,7 @@ def pack_statements(statements: dict[int, Document]) -> list[Run]:
 
 
 def unpack_runs(runs: list[Run]) -> dict[int, Document]:
-    """Return results by statement id; those of one run are one object."""
+    """Return results by statement id. The statements of one run share one object."""
     statements: dict[int, Document] = {}
     for first, last, raw in runs:
         statements.update(dict.fromkeys(range(first, last + 1), decode(raw)))
@@ -170,7 +169,7 @@ def unpack_runs(runs: list[Run]) -> dict[int, Document]:
 
 
 def runs_json(runs: list[Run]) -> bytes:
-    """Write runs as a JSON list of `[first, last, result]`."""
+    """Encode runs as a JSON list of `[first, last, result]`."""
     if len(runs) == 1:
         ((first, last, raw),) = runs
         return b"[[%d,%d,%b]]" % (first, last, _LINES.get(raw) or _result_line(raw))
@@ -180,7 +179,7 @@ def runs_json(runs: list[Run]) -> bytes:
 
 
 def _result_line(raw: bytes) -> bytes:
-    """Write one result; those of most statements are the same few."""
+    """Encode one result. Small ones are cached, since most statements share a few results."""
     line = _LINES.get(raw)
     if line is None:
         line = document_line(raw, decode(raw))
@@ -190,5 +189,5 @@ def _result_line(raw: bytes) -> bytes:
 
 
 def read_runs(parsed: list[Any]) -> list[Run]:
-    """Turn parsed `[first, last, result]` lists back into runs."""
+    """Convert parsed `[first, last, result]` lists to runs."""
     return [(first, last, encode(from_json(value))) for first, last, value in parsed]

@@ -1,1 +1,1 @@
-"""Transactions on one store: what they see, what they have staged, what they keep others from."""
+"""Multi-document transactions on one member: snapshots, staged writes, write intents, prepare."""

@@ -1,4 +1,4 @@
-"""What a transaction has staged, carried out on the state, or told as the log will say it."""
+"""Applying a transaction's staged writes at commit, or encoding them as log effects at prepare."""
 
 from __future__ import annotations
 
@@ -18,15 +18,13 @@ if TYPE_CHECKING:
 
 
 class Step(NamedTuple):
-    """One staged effect.
+    """One staged write.
 
     Attributes:
-        collection: Where.
-        new, old: The versions after and before it; None where there is none.
-        kind: By what a document was changed, for the log; `upsert` for one that an update made.
-        along: Tells where operators have written.
-        at: Cluster time at which it was staged, as a number.
-
+        new, old: The versions after and before the write; None for a delete or an insert.
+        kind: The update type for the log, or `upsert` for an insert made by an update.
+        along: The paths that the update operators wrote.
+        at: Cluster time at which the write was staged, as an integer.
     """
 
     collection: Collection
@@ -40,8 +38,8 @@ class Step(NamedTuple):
 def carry_out(
     unit: WriteUnit, steps: Iterable[Step], real: Mapping[Collection, Collection]
 ) -> None:
-    """Repeat staged effects in their order; `real` has collections that stand for others."""
-    numbers: dict[int, int] = {}  # that new records got
+    """Replay staged writes in order. `real` maps private collections to catalog ones."""
+    numbers: dict[int, int] = {}  # temporary record id -> final record id
     for place, new, old, kind, along, _at in steps:
         c = real.get(place, place)
         if old is None:
@@ -59,9 +57,10 @@ def carry_out(
 def effects_of(
     engine: Engine, by: str, made: Iterable[Collection], steps: Iterable[Step]
 ) -> list[bytes]:
-    """Return effects as the log will say them; the state stays as it is.
+    """Return the log effects of staged writes, leaving the state unchanged.
 
-    They are carried out and undone in one turn, so each is what a plain write would have logged.
+    The writes are applied and undone within one event loop iteration, so each effect is exactly
+    what an ordinary write would have logged.
     """
     effects = [
         b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
@@ -75,6 +74,6 @@ def effects_of(
 
 
 def _creation(c: Collection) -> list[Document]:
-    """Return the changes of the catalog that make a collection with its indexes."""
+    """Return the catalog changes that create a collection and its indexes."""
     create: Document = {"create": c.name, "options": c.options, "idIndex": c.indexes["_id_"].spec}
     return [create, *({"createIndexes": c.name, "spec": index.spec} for index in c.secondary)]

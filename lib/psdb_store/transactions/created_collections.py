@@ -1,9 +1,10 @@
-"""Collections that a transaction makes: its own until the commit, real ones from then on.
+"""Collections created inside a transaction, which stay private to it until it commits.
 
-The commit's entry makes them for real, with all else that the transaction has done. Who has made a
-collection of the same name meanwhile has won: the commit is a write conflict then. While a member
-of the set reads no such entries, the collections are made just before, by the catalog's own ones
-(`make_real`), and a crash in between leaves them empty.
+The commit entry creates them together with the transaction's other writes. If a collection with the
+same name was created meanwhile, the commit fails with a write conflict.
+
+If a member of the replica set does not support such entries, the collections are created just
+before the commit by ordinary catalog entries (`make_real`). A crash in between leaves them empty.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def make(engine: Engine, db: str, name: str, options: Document) -> Collection:
-    """Make a collection that is in no catalog."""
+    """Create a collection without adding it to the catalog."""
     c = make_collection(db, name, engine.world.random.uuid(), options)
     collation = {"collation": options["collation"]} if "collation" in options else {}
     add_index(engine, c, {**ID_INDEX_SPEC, **collation})
@@ -30,12 +31,12 @@ def make(engine: Engine, db: str, name: str, options: Document) -> Collection:
 
 
 def add_index(engine: Engine, c: Collection, spec: Document) -> None:
-    """Give it an index while it is empty."""
+    """Add an index to such a collection while it is empty."""
     attach_index(c, make_index(c, spec, engine.world.clock.now_ms()))
 
 
 async def make_real(engine: Engine, own: list[Collection]) -> dict[Collection, Collection]:
-    """Enter collections into the catalog, all or none; return for each the one that is there."""
+    """Add collections to the catalog, all or none; map each to its catalog counterpart."""
     real: dict[Collection, Collection] = {}
     try:
         for c in own:
@@ -52,7 +53,7 @@ async def make_real(engine: Engine, own: list[Collection]) -> dict[Collection, C
 
 
 async def rollback(engine: Engine, made: list[Collection]) -> None:
-    """Drop collections that were made for a commit that did not come, unless others use them."""
+    """Drop the collections created for a commit that failed, unless they are now in use."""
     for c in made:
         if not c.count and not c.dropped:
             with suppress(MongoError):
@@ -60,7 +61,7 @@ async def rollback(engine: Engine, made: list[Collection]) -> None:
 
 
 def taken(c: Collection) -> MongoError:
-    """Return the error for a collection whose name another one has got first."""
+    """Return the WriteConflict (112) error for a namespace that was created concurrently."""
     return MongoError(
         Code.WRITE_CONFLICT,
         f"Caused by :: Collection namespace '{c.ns}' is already in use. :: Please retry your "

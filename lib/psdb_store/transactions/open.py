@@ -1,4 +1,4 @@
-"""The transactions open on one store, and what ends them early."""
+"""The registry of open transactions, and their coordination with catalog changes."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _GONE_MAX: Final = 10_000
 
 
 class OpenTransactions:
-    """The open transactions, in the order of their beginning.
+    """The open transactions of an engine, oldest first.
 
     Attributes:
-        waiting: Changes of the catalog that wait for some to end. They have done nothing yet.
-
+        waiting: The tasks whose catalog changes are waiting for transactions to end. They have
+            changed nothing yet.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -41,23 +41,24 @@ class OpenTransactions:
         return len(self._open)
 
     def begin(self, time: Timestamp | None = None) -> Transaction:
-        """Begin one, which sees the latest state, or what was committed at a time.
+        """Begin a transaction that reads the latest state, or the committed state at `time`.
 
-        It may read what is not committed yet. That is undone only when this member loses its
-        leadership, which ends the transaction; and its commit waits for all that it has read.
+        The latest state may include uncommitted writes. That is safe: they are undone only by a
+        step-down, which also aborts the transaction, and its commit waits for everything it has
+        read.
         """
         transaction = Transaction(self._engine, time)
         self._open[transaction] = None
         return transaction
 
     def forget(self, transaction: Transaction) -> None:
-        """Take note that one has ended."""
+        """Unregister a transaction that has ended."""
         self._open.pop(transaction, None)
 
     def commit_prepared(self, prepared: Prepared, time: Timestamp, by: str) -> int:
-        """Commit a prepared one at a time; return the place in the log at which it has effect.
+        """Commit a prepared transaction at `time`; return the log index of the decision.
 
-        What was decided once is not decided again.
+        An earlier decision is never replaced.
         """
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, COMMITTED, time)
@@ -65,22 +66,22 @@ class OpenTransactions:
         return prepared.index
 
     def abort_prepared(self, prepared: Prepared, by: str) -> int:
-        """Abort a prepared one, likewise."""
+        """Abort a prepared transaction unless it is decided; return the decision's log index."""
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, [])
             self._engine.writer.append_decision(session, [], by)
         return prepared.index
 
     def end_named(self, name: str) -> None:
-        """End those that have used a collection, or one of a database, given by its name."""
+        """Abort the transactions that have used the named collection or database."""
         for transaction in list(self._open):
             if _uses(transaction, (name,)):
                 transaction.end()
 
-    # -- changes of the catalog ----------------------------------------------------------------
+    # -- catalog changes -------------------------------------------------------------------------
 
     def using(self, names: Sequence[str]) -> Transaction | Prepared | None:
-        """Return one that has used any of these collections or databases and has not ended."""
+        """Return an unfinished transaction that uses any of these collections or databases."""
         for transaction in self._open:
             if _uses(transaction, names):
                 return transaction
@@ -88,7 +89,7 @@ class OpenTransactions:
         return next(filter(None, map(prepared.undecided, names)), None)
 
     async def end_of_use(self, names: Sequence[str]) -> None:
-        """Wait until there is no such any more."""
+        """Wait until no transaction uses any of these collections or databases."""
         task = asyncio.current_task()
         self.waiting[task] = None
         try:
@@ -99,7 +100,7 @@ class OpenTransactions:
 
     @contextmanager
     def held_off(self, names: Sequence[str]) -> Iterator[None]:
-        """Let no other transaction begin to use these collections and databases meanwhile."""
+        """Prevent transactions from starting to use these collections or databases."""
         for name in names:
             self._held_off[name] = self._held_off.get(name, 0) + 1
         try:
@@ -111,7 +112,7 @@ class OpenTransactions:
                     del self._held_off[name]
 
     def check_use(self, c: Collection) -> None:
-        """Raise 24 when a transaction would begin to use what is about to be changed."""
+        """Raise LockTimeout (24) if a catalog change is waiting for this collection."""
         if self._held_off and (c.ns in self._held_off or c.db in self._held_off):
             raise MongoError(
                 Code.LOCK_TIMEOUT,
@@ -119,22 +120,22 @@ class OpenTransactions:
                 "other transactions",
             )
 
-    # -- names -----------------------------------------------------------------------------------
+    # -- dropped and renamed namespaces ----------------------------------------------------------
 
     def name_left(self, ns: str) -> None:
-        """Note that a collection has lost its name: earlier snapshots cannot be read by it."""
+        """Record that a namespace was dropped or renamed, so older snapshots cannot read it."""
         self._gone.pop(ns, None)
         self._gone[ns] = self._engine.versions.committed_at
         if len(self._gone) > _GONE_MAX:
             self._gone_unknown = self._gone.pop(next(iter(self._gone)))
 
     def forget_old_names(self) -> None:
-        """Drop what is noted of names for times that no snapshot can go back to any more."""
+        """Discard the records of namespace changes that are older than any possible snapshot."""
         horizon = self._engine.versions.horizon
         self._gone = {ns: at for ns, at in self._gone.items() if at > horizon}
 
     def check_name(self, ns: str, at: int) -> None:
-        """Raise 246 when a name meant another collection at a time."""
+        """Raise SnapshotUnavailable (246) if the namespace was dropped or renamed after `at`."""
         if self._gone and self._gone.get(ns, self._gone_unknown) > at:
             raise MongoError(
                 Code.SNAPSHOT_UNAVAILABLE,
@@ -144,7 +145,7 @@ class OpenTransactions:
 
 
 def _uses(transaction: Transaction, names: Sequence[str]) -> bool:
-    """Tell whether a transaction has used one of these; what it makes is not there for others."""
+    """Return whether a transaction uses any of `names`, ignoring its private collections."""
     return any(
         c.ns in names or c.db in names for c in transaction.touched if c.ns not in transaction.made
     )

@@ -1,15 +1,17 @@
-"""Prepared transactions: their effects are in the log, and another server decides what they become.
+"""Prepared transactions: the participant's side of two-phase commit.
 
-Three kinds of entries tell of one. `prepare` has its effects, of which nothing is in the state yet;
-`commit` repeats them, with the time at which they count on all shards; `abort` has none. Every
-member keeps the table of what is prepared, as the log says it, so that whoever becomes primary has
-taken all of it over. So has a start: the manifest holds the table as well. What must stay true:
+Three kinds of log entries are involved. `prepare` holds the effects, which are not applied yet.
+`commit` repeats them with the commit timestamp shared by all shards. `abort` has no effects. Every
+member builds the table of prepared transactions from the log, so a new primary already has it. The
+manifest stores it for restarts. Invariants:
 
-- who is prepared keeps its records, its unique keys and the numbers of its new records, on every
-  member, until the decision is committed;
-- a decision takes effect when its entry is committed, as changes of the catalog do: its time lies
-  before its entry's, and a view in between must not see what may be undone;
-- nobody else ends a prepared transaction: neither its client nor its time, nor what ends sessions.
+- On every member, a prepared transaction holds write intents on its records and unique keys, and
+  reserves its new record ids, until the decision is committed.
+- Like a catalog change, a decision takes effect only when its entry is committed. The commit
+  timestamp precedes the entry's own time, and a view between the two must not see writes that could
+  be undone.
+- Only the coordinator's decision ends a prepared transaction; its client, a timeout and session
+  cleanup cannot.
 """
 
 from __future__ import annotations
@@ -37,29 +39,27 @@ if TYPE_CHECKING:
     from psdb_store.records.sessions import SessionTable
 
 OUTCOME: Final = -1
-"""Stands for a statement's number in a session's record: it says that the transaction with the
-record's number was committed."""
+"""A reserved statement id that marks the transaction of a session record as committed."""
 COMMITTED: Final[list[Run]] = pack_statements({OUTCOME: {"committed": True}})
-"""What the record says then."""
+"""The statement results of a committed transaction."""
 KINDS: Final = frozenset({"abort", "commit", "prepare"})
-"""The kinds of entries that tell of prepared transactions."""
+"""The kinds of log entries that belong to prepared transactions."""
 
 Effects: TypeAlias = list[dict[str, Any]]
-"""Effects as the log has them, parsed."""
+"""Log effects as parsed JSON."""
 
 
 class Prepared:
-    """One transaction that waits for its decision, or for that to be committed.
+    """A transaction that is waiting for its decision, or for that decision to be committed.
 
     Attributes:
-        lsid, number: Whose, and its `txnNumber`.
-        at: The time of its `prepare`, as a number: it is committed at that time or later.
-        effects: What it does, in order.
-        index: Where the log has its last entry: the `prepare`, or the decision.
-        decided: 0 before that; the time at which it counts; None where it was aborted.
+        lsid, number: Its session id and `txnNumber`.
+        at: The prepare timestamp as an integer. The commit timestamp is never earlier.
+        effects: Its writes, in order.
+        index: Log index of its latest entry: the `prepare` or the decision.
+        decided: 0 while undecided, the commit timestamp if committed, None if aborted.
         ended: Opens when the decision has taken effect.
-        is_committed: It has ended well.
-
+        is_committed: Whether it ended by committing.
     """
 
     def __init__(self, lsid: SessionId, number: int, at: int, effects: Effects, index: int) -> None:
@@ -76,25 +76,25 @@ class Prepared:
 
     @property
     def is_prepared(self) -> bool:
-        """It is: what meets its claims waits for the decision."""
+        """Always true: a write that meets its intents must wait for the decision."""
         return True
 
     def concerns(self, name: str) -> bool:
-        """Tell whether it changes a collection, or something of a database."""
+        """Return whether it writes to the named collection or database."""
         return any(name in (e["ns"], e["ns"].partition(".")[0]) for e in self.effects)
 
     def end(self) -> None:
-        """Do nothing: it is not for others to end it."""
+        """Do nothing: only the coordinator can end a prepared transaction."""
 
-    # -- claims ----------------------------------------------------------------------------------
+    # -- write intents ---------------------------------------------------------------------------
 
     def claim(self, catalog: Catalog) -> None:
-        """Keep others from what it changes, as the state is now."""
+        """Acquire write intents on the records and unique keys that the effects touch."""
         latest: dict[tuple[str, int], Document | None] = {}
         for effect in self.effects:
             c = catalog.by_uuid.get(bytes.fromhex(effect["ui"]))
             if c is None:
-                continue  # it makes the collection itself, and nobody else knows that
+                continue  # the transaction creates this collection, so it is private
             rid = effect["rid"]
             place = effect["ui"], rid
             document = None
@@ -128,7 +128,7 @@ class Prepared:
                 self._keys.append((c, key))
 
     def release(self) -> None:
-        """Give up all claims."""
+        """Release all write intents."""
         for c, rid in self._records:
             if c.claims is not None:
                 c.claims.records.pop(rid, None)
@@ -142,7 +142,7 @@ class Prepared:
 
 
 class PreparedTransactions:
-    """The table of one store, as its log has made it; oldest first."""
+    """The prepared transactions of an engine, oldest first, as derived from the log."""
 
     def __init__(self, catalog: Catalog, sessions: SessionTable) -> None:
         self._catalog = catalog
@@ -156,17 +156,17 @@ class PreparedTransactions:
         return iter(list(self.known.values()))
 
     def get(self, lsid: SessionId, number: int) -> Prepared | None:
-        """Return a session's prepared transaction, None when it has ended, or never was."""
+        """Return a prepared transaction, or None if it has ended or never existed."""
         return self.known.get((lsid, number))
 
     def of_session(self, lsid: SessionId) -> Prepared | None:
         """Return the first prepared transaction of a session."""
         return next((one for one in self.known.values() if one.lsid == lsid), None)
 
-    # -- entries of the log ----------------------------------------------------------------------
+    # -- log entries -----------------------------------------------------------------------------
 
     def note(self, entry: TailEntry, body: dict[str, Any]) -> None:
-        """Take in an entry that tells of one; it is undone, and takes effect, with the entry."""
+        """Apply a `prepare`, `commit` or `abort` entry, and set its undo and commit callbacks."""
         lsid, number = SessionId.from_json(body["lsid"]), int(body["txnNumber"])
         if body["kind"] == "prepare":
             self.prepare(entry, lsid, number, body["effects"])
@@ -178,7 +178,7 @@ class PreparedTransactions:
         self.decide(entry, lsid, number, at, body["effects"])
 
     def prepare(self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects) -> Prepared:
-        """Enter one, with the entry that prepares it."""
+        """Register a transaction for its `prepare` entry."""
         prepared = Prepared(lsid, number, entry.at, effects, entry.index)
         self._enter(prepared)
 
@@ -192,9 +192,9 @@ class PreparedTransactions:
     def decide(
         self, entry: TailEntry, lsid: SessionId, number: int, at: int | None, effects: Effects
     ) -> None:
-        """Note what becomes of one: committed at a time, or aborted (None).
+        """Register a decision: commit at timestamp `at`, or abort if `at` is None.
 
-        One that concerns this store alone is prepared and committed by the same entry.
+        A transaction on this shard alone can be prepared and committed by the same entry.
         """
         prepared = self.known.get((lsid, number))
         before = 0 if prepared is None else prepared.index
@@ -223,7 +223,7 @@ class PreparedTransactions:
         prepared.ended.open()
 
     def _finish(self, prepared: Prepared, wall_ms: int) -> list[Applied]:
-        """Carry a decision out; return what it did to the records."""
+        """Apply a decision; return the effects on records."""
         at = prepared.decided
         applied: list[Applied] = []
         if at is not None:
@@ -244,7 +244,7 @@ class PreparedTransactions:
     # -- checkpoints -----------------------------------------------------------------------------
 
     def rows(self) -> list[dict[str, Any]]:
-        """Return the table as the manifest holds it."""
+        """Return the value of the manifest's `prepared` field."""
         return [
             {
                 "lsid": orjson.Fragment(one.lsid.json_bytes()),
@@ -258,7 +258,7 @@ class PreparedTransactions:
         ]
 
     def load(self, rows: list[dict[str, Any]], index: int, wall_ms: int) -> None:
-        """Begin with what the manifest holds; what was decided before it takes effect now."""
+        """Initialize from the manifest, and apply the decisions that it already contains."""
         for row in rows:
             at = _number(row["time"])
             lsid = SessionId.from_json(row["lsid"])
@@ -271,12 +271,11 @@ class PreparedTransactions:
     # -- waiting ---------------------------------------------------------------------------------
 
     def undecided(self, name: str | None = None, at: int | None = None) -> Prepared | None:
-        """Return one that has not taken effect.
+        """Return a prepared transaction whose outcome has not taken effect yet, if any.
 
         Args:
-            name: It changes this collection, or something of this database; None: anything.
-            at: It may be committed at this time or before; None: at any time.
-
+            name: Consider only transactions that write to this collection or database.
+            at: Consider only transactions that could commit at or before this time.
         """
         for one in self.known.values():
             if (at is None or one.at <= at) and (name is None or one.concerns(name)):
@@ -284,11 +283,11 @@ class PreparedTransactions:
         return None
 
     def oldest_undecided(self) -> int:
-        """Return the time of the oldest `prepare` that the log has no decision of, 0 for none."""
+        """Return the oldest prepare timestamp that has no decision in the log; 0 if none."""
         return min((one.at for one in self.known.values() if one.decided == 0), default=0)
 
     async def settled(self, name: str | None = None, at: int | None = None) -> None:
-        """Return when there is none such any more."""
+        """Wait until `undecided(name, at)` finds no transaction."""
         while (one := self.undecided(name, at)) is not None:
             await one.ended
 

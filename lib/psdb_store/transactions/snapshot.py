@@ -1,6 +1,6 @@
-"""A collection as it was at the time of a view: what snapshot reads see.
+"""Snapshot reads: a collection as of a read view.
 
-It has the methods of `Collection` that plans call, so a plan does not know the difference.
+`Snapshot` has the read methods of `Collection`, so query plans work on either.
 """
 
 from __future__ import annotations
@@ -14,13 +14,7 @@ from psdb_store.records.record import Record
 
 
 class Snapshot:
-    """Reads a collection at a view, which somebody else closes.
-
-    Attributes:
-        collection: The collection.
-        view: The view.
-
-    """
+    """Reads a collection through a read view. The caller owns the view and closes it."""
 
     __slots__ = ("collection", "view")
 
@@ -30,22 +24,19 @@ class Snapshot:
 
     @property
     def dropped(self) -> bool:
-        """Whether the collection is no longer in the catalog."""
         return self.collection.dropped
 
     @property
     def ns(self) -> str:
-        """Its namespace."""
         return self.collection.ns
 
     @property
     def indexes(self) -> dict[str, Index]:
-        """Its ready indexes."""
         return self.collection.indexes
 
     @property
     def count(self) -> int:
-        """Number of documents; they are counted one by one."""
+        """Number of visible documents. This scans all record ids."""
         return sum(
             self.get(rid) is not None
             for rids in self.collection.rid_slices(None, 4096)
@@ -54,28 +45,23 @@ class Snapshot:
 
     @property
     def next_rid(self) -> int:
-        """The number of the next record that comes to be seen: none does."""
+        """The collection's next record id. No new record ever becomes visible."""
         return self.collection.next_rid
 
     def by_id(self, id_key: bytes) -> Record | None:
-        """Return the document with this `_id` key."""
         return self.view.by_id(self.collection, id_key)
 
     def rid_of(self, id_key: bytes) -> int | None:
-        """Return the number of the record with this `_id` key."""
         record = self.by_id(id_key)
         return None if record is None else record.rid
 
     def get(self, rid: int) -> Record | None:
-        """Return a record, None when there is none."""
         return self.view.record_at(self.collection, rid)
 
     def warm(self, records: list[Record]) -> None:
-        """Read back what is not in memory; see `Collection.warm`."""
         self.collection.warm([record for record in records if record.home is not None])
 
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
-        """Return up to `limit` records; see `Collection.scan`."""
         return self.view.scan(self.collection, after, limit, reverse)
 
     def index_scan(
@@ -88,7 +74,7 @@ class Snapshot:
         limit: int,
         **bounds: Any,
     ) -> list[tuple[bytes, int]]:
-        """Return about `limit` entries; fewer mean the end. See `Index.scan`."""
+        """Return about `limit` entries; fewer signal the end. See `Index.scan`."""
         found: list[tuple[bytes, int]] = []
         while len(found) < limit:
             more = self.view.index_scan(

@@ -1,8 +1,8 @@
-"""A collection as one transaction sees it: a snapshot, with what it has staged laid over that.
+"""A transaction's view of a collection: its snapshot overlaid with its own staged writes.
 
-Records that it inserts get numbers of their own until the commit gives them real ones: greater than
-all others, so that they come last in natural order, as everywhere. Index entries of what is staged
-are kept in small trees beside the real ones, made when a plan first reads through an index.
+Inserted records get temporary ids until the commit assigns final ones. Temporary ids are greater
+than all others, so the records come last in natural order, as ordinary inserts do. The index
+entries of staged writes are kept in small separate trees, built when a plan first scans an index.
 """
 
 from __future__ import annotations
@@ -26,15 +26,14 @@ if TYPE_CHECKING:
     from psdb_store.transactions.transaction import Transaction
 
 FIRST_OWN: Final = 1 << 62
-"""Numbers of records from here on are a transaction's own."""
+"""The first temporary record id."""
 
 
 class Staged(Snapshot):
-    """One collection in one transaction.
+    """One collection as seen by one transaction.
 
     Attributes:
-        records: The latest staged version of each record that was touched; None: it is deleted.
-
+        records: The latest staged version of each record written; None marks a deletion.
     """
 
     __slots__ = ("_by_index", "_fresh", "_ids", "_keys", "_rids", "_transaction", "records")
@@ -52,26 +51,23 @@ class Staged(Snapshot):
     # -- reading ---------------------------------------------------------------------------------
 
     def _shown(self, record: Record | None) -> Record | None:
-        """Return what the transaction sees of a record of the snapshot."""
+        """Return the staged version of a snapshot record, or the record if there is none."""
         if record is None or not self.records:
             return record
         return self.records.get(record.rid, record)
 
     def get(self, rid: int) -> Record | None:
-        """Return a record, None when there is none."""
         self._transaction.check()
         if rid in self.records:
             return self.records[rid]
         return super().get(rid)
 
     def by_id(self, id_key: bytes) -> Record | None:
-        """Return the document with this `_id` key."""
         self._transaction.check()
         rid = self._ids.get(id_key)
         return self._shown(super().by_id(id_key)) if rid is None else self.records[rid]
 
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
-        """Return up to `limit` records; see `Collection.scan`."""
         self._transaction.check()
         if reverse:
             if after is None or after >= FIRST_OWN:
@@ -93,7 +89,7 @@ class Staged(Snapshot):
         return [record for record in records if record is not None][:limit]
 
     def _seen(self, after: int | None, limit: int, *, reverse: bool) -> list[Record]:
-        """Return records of the snapshot as they are now; an empty list means the end."""
+        """Scan the snapshot's records with staged writes applied. An empty list signals the end."""
         while found := super().scan(after, limit, reverse):
             after = found[-1].rid
             shown = [record for record in map(self._shown, found) if record is not None]
@@ -111,14 +107,15 @@ class Staged(Snapshot):
         limit: int,
         **bounds: Any,
     ) -> list[tuple[bytes, int]]:
-        """Return about `limit` entries; fewer mean the end. See `Index.scan`."""
+        """Return about `limit` entries; fewer signal the end. See `Index.scan`."""
         self._transaction.check()
         staged = self.records
         if not staged:
             return super().index_scan(index, low, high, after=after, limit=limit, **bounds)
         reverse = bool(bounds.get("reverse", False))
         own = index.scan(low, high, after=after, limit=limit, tree=self._entries(index), **bounds)
-        # Beyond its last entry either side may have more, which come before the other's there.
+        # A source that filled its batch may have more entries, so the merged result is complete
+        # only up to the earliest such last entry.
         edges = [own[-1]] if len(own) == limit else []
         found: list[tuple[bytes, int]] = []
         while len(found) < limit:
@@ -136,7 +133,7 @@ class Staged(Snapshot):
         return sorted(found + own, key=entry_of, reverse=reverse)
 
     def _entries(self, index: Index) -> Any:
-        """Return the entries of what is staged in an index."""
+        """Return the staged writes' entries for an index."""
         tree = self._by_index.get(index.name)
         if tree is None:
             tree = self._by_index[index.name] = SortedSet()
@@ -148,7 +145,11 @@ class Staged(Snapshot):
     # -- staging ---------------------------------------------------------------------------------
 
     def put(self, record: Record, id_key: bytes, doc: Document) -> None:
-        """Stage a new record; raise 11000, or 112 for what this transaction cannot see."""
+        """Stage an insert.
+
+        Raises DuplicateKey (11000), or WriteConflict (112) if the conflicting write is not visible
+        to this transaction.
+        """
         c = self.collection
         if self.by_id(id_key) is not None:
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
@@ -162,13 +163,13 @@ class Staged(Snapshot):
         self._stage(record.rid, record, None)
 
     def replace(self, new: Record, old: Record, doc: Document) -> None:
-        """Stage another version of a record; raise as `put` does."""
+        """Stage an update. Raises like `put`."""
         self._claim(old.rid)
         self._claim_keys(self._take(new, old, doc))
         self._stage(new.rid, new, old)
 
     def take_out(self, old: Record) -> None:
-        """Stage the deletion of a record."""
+        """Stage a delete."""
         self._claim(old.rid)
         if old.rid >= FIRST_OWN:
             del self._ids[self.collection.id_key_of(old)]
@@ -187,7 +188,7 @@ class Staged(Snapshot):
                 _enter(tree, index, new)
 
     def _take(self, new: Record, old: Record | None, doc: Document) -> list[tuple[str, bytes]]:
-        """Return the keys of unique indexes that a version takes, if they are free."""
+        """Check a version against the indexes; return the unique keys that it newly takes."""
         c, taken = self.collection, []
         for index in c.secondary:
             if not index.ready:
@@ -214,7 +215,7 @@ class Staged(Snapshot):
             if holder != rid and holder not in self.records:
                 raise write_conflict()
 
-    # -- claims ----------------------------------------------------------------------------------
+    # -- write intents ---------------------------------------------------------------------------
 
     def _claims(self) -> WriteIntents:
         c = self.collection
@@ -223,7 +224,11 @@ class Staged(Snapshot):
         return c.claims
 
     def _claim(self, rid: int) -> None:
-        """Claim a record; 112 when it was changed since the snapshot, or another one has it."""
+        """Acquire the write intent on a record.
+
+        Raises WriteConflict (112) if the record changed after the snapshot or another transaction
+        holds the intent.
+        """
         if rid in self.records:
             return
         self.view.claim(self.collection, rid)
@@ -242,7 +247,7 @@ class Staged(Snapshot):
             self._keys[one] = None
 
     def release(self) -> None:
-        """Give up all claims."""
+        """Release all write intents."""
         claims = self.collection.claims
         if claims is None:
             return

@@ -1,9 +1,9 @@
-"""One transaction's part on one store.
+"""A multi-document transaction on one member, with snapshot isolation.
 
-It reads at a view and stages what it writes. Others see nothing of that but its claims. The commit
-carries the staged effects out in their order, in one turn of the loop and one write unit: so the
-log has one entry, and undoing it is undoing any other. Conflicts are found when something is
-staged, and claims keep them from arising later: nothing is left to go wrong at the commit.
+A transaction reads from a read view and stages its writes; other operations see only its write
+intents. The commit applies the staged writes in order, in one event loop iteration and one write
+unit, so they form a single log entry that can be undone like any other. Conflicts are detected when
+a write is staged and the intents prevent later ones, so the commit itself cannot conflict.
 """
 
 from __future__ import annotations
@@ -36,20 +36,19 @@ if TYPE_CHECKING:
 
 
 class Transaction:
-    """What one transaction sees and has staged. Made by `OpenTransactions.begin`.
+    """A transaction's snapshot and staged writes. Created by `OpenTransactions.begin`.
 
     Attributes:
-        view: The snapshot it reads.
-        ended: Opens when it has ended, well or not.
-        is_open: It has not ended.
-        is_prepared: It is not: see `prepared` for what becomes of it then.
-        is_committed: It has ended well.
-        prepared: What has taken its place in the log; None where it was not prepared.
-        on_end: Called when it ends, whoever ends it.
-        steps: What it has staged, in order.
-        made: The collections that it has made, by namespace.
-        time: None: replies tell no moment, as those of a snapshot read do.
-
+        view: The read view of its snapshot.
+        ended: Opens when it commits, aborts or is prepared.
+        is_open: Whether it is still active.
+        is_prepared: Always false. Preparing ends this object and sets `prepared`.
+        is_committed: Whether it ended by committing.
+        prepared: The prepared transaction that replaced it, if any.
+        on_end: Called when it ends for any reason.
+        steps: The staged writes, in order.
+        made: The collections that it created, by namespace.
+        time: Always None: unlike a snapshot read, it adds no `atClusterTime` to replies.
     """
 
     time = None
@@ -70,7 +69,7 @@ class Transaction:
         self._next_rid = FIRST_OWN
 
     def check(self) -> None:
-        """Raise 251 when it has ended, which others may have done between two steps."""
+        """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
         if not self.is_open:
             raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
 
@@ -85,10 +84,10 @@ class Transaction:
         return state
 
     def hold(self) -> None:
-        """Do nothing for a cursor: it ends with the transaction."""
+        """Do nothing when a cursor opens: cursors do not outlive the transaction."""
 
     def let_go(self) -> None:
-        """Do nothing when it is closed, likewise."""
+        """Do nothing when a cursor closes; see `hold`."""
 
     @property
     def touched(self) -> Mapping[Collection, Staged]:
@@ -96,22 +95,22 @@ class Transaction:
         return self._states
 
     def make(self, db: str, name: str, options: Document) -> Collection:
-        """Make a collection, which others see after the commit."""
+        """Create a collection that becomes visible to others at the commit."""
         self.check()
         c = self.made[f"{db}.{name}"] = created_collections.make(self._engine, db, name, options)
         self._states[c] = Staged(c, self)
         return c
 
     def add_index(self, c: Collection, spec: Document) -> None:
-        """Give a collection that it has made, and not filled yet, an index."""
+        """Add an index to a collection that this transaction created and that is still empty."""
         created_collections.add_index(self._engine, c, spec)
 
-    # -- what write statements call, as they do a `WriteUnit` ------------------------------------
+    # -- the `WriteUnit` interface ---------------------------------------------------------------
 
     def insert(
         self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False
     ) -> Record:
-        """Stage a new document; see `WriteUnit.insert`."""
+        """Stage an insert; see `WriteUnit.insert`."""
         state = self._writable(c)
         if doc is None:
             doc = decode(raw)
@@ -132,7 +131,7 @@ class Transaction:
         kind: str = "replacement",
         along: Along | None = None,
     ) -> Record:
-        """Stage another version of a document; see `WriteUnit.update`."""
+        """Stage an update; see `WriteUnit.update`."""
         del old_doc
         if doc is None:
             doc = decode(raw)
@@ -142,13 +141,13 @@ class Transaction:
         return new
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
-        """Stage a deletion; see `WriteUnit.delete`."""
+        """Stage a delete; see `WriteUnit.delete`."""
         del by
         self._writable(c).take_out(record)
         self.steps.append(Step(c, None, record, at=self._moment()))
 
     def _moment(self) -> int:
-        """Return a time that orders what is staged, here and on other shards."""
+        """Return a timestamp that orders staged writes within and across shards."""
         return number_of(self._engine.clock.tick())
 
     def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
@@ -173,14 +172,14 @@ class Transaction:
         return self.state(c)
 
     def statement(self, stmt_id: int, result: Document) -> None:
-        """Keep no results of statements: none is sent again."""
+        """Do nothing: statements in a transaction are not retried individually."""
 
     def savepoint(self) -> tuple[int, dict[int, Document]]:
-        """Make no mark: who fails in a transaction ends it."""
+        """Return a dummy savepoint: a failed statement aborts the whole transaction."""
         return 0, {}
 
     def rollback_to(self, mark: Any) -> None:
-        """Undo nothing, likewise."""
+        """Do nothing; see `savepoint`."""
 
     def __enter__(self) -> Self:
         return self
@@ -188,12 +187,13 @@ class Transaction:
     def __exit__(self, *_: object) -> None:
         pass
 
-    # -- the end ---------------------------------------------------------------------------------
+    # -- commit, prepare and abort ---------------------------------------------------------------
 
     async def commit_with_collections(self, by: str, lsid: SessionId, txn_number: int) -> int:
-        """Commit one that has made collections: these and all else come as one entry.
+        """Commit a transaction that created collections, as a single log entry.
 
-        While a member of the set reads no such entries, each collection has one of its own before.
+        If a member of the replica set does not support such entries, each collection is first
+        created by an entry of its own.
         """
         engine = self._engine
         if engine.writer.entry_format < WITH_PREPARED:
@@ -211,7 +211,7 @@ class Transaction:
                 self.end()
 
     async def _enter_collections(self) -> None:
-        """Enter the collections that it has made into the catalog; only the commit may follow."""
+        """Add the created collections to the catalog. Only the commit may follow."""
         try:
             real = await created_collections.make_real(self._engine, list(self.made.values()))
             if not self.is_open:
@@ -223,10 +223,9 @@ class Transaction:
         self._real = real
 
     def commit(self, by: str, lsid: SessionId, txn_number: int) -> int:
-        """Carry out what is staged, in one entry; return the place in the log to wait for.
+        """Apply the staged writes as one log entry; return the log index to wait for.
 
-        Whatever comes of it, the transaction has ended. One that has written nothing leaves no
-        entry.
+        The transaction ends whether or not this succeeds. A read-only transaction logs nothing.
         """
         self.check()
         try:
@@ -243,18 +242,18 @@ class Transaction:
             self.end()
 
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
-        """Prepare it; one that has made collections waits for other changes of the catalog."""
+        """Prepare the transaction, taking the catalog lock first if it created collections."""
         async with self._engine.catalog_lock if self.made else nullcontext():
             return self.prepare_now(by, lsid, txn_number)
 
     def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
-        """Put what is staged into the log, for another server to decide what becomes of it.
+        """Log the staged writes in a `prepare` entry, leaving the outcome to the coordinator.
 
-        Whatever comes of it, this object has ended.
+        This object ends whether or not that succeeds.
 
         Raises:
-            MongoError: 263 while a member of the set reads no such entries.
-
+            MongoError: OperationNotSupportedInTransaction (263) if a member of the replica set does
+                not support such entries.
         """
         engine = self._engine
         self.check()
@@ -275,7 +274,7 @@ class Transaction:
             self.end()
 
     def _check_names(self) -> None:
-        """Raise 112 where somebody has made a collection of the same name meanwhile."""
+        """Raise WriteConflict (112) if a created namespace was also created concurrently."""
         for c in self.made.values():
             known = self._engine.collection(c.db, c.name) is not None
             if known or self._engine.state.prepared.undecided(c.ns) is not None:
@@ -294,12 +293,12 @@ class Transaction:
             state.release()
 
     def end(self) -> None:
-        """Give up the claims and the view; what is staged and not committed is gone."""
+        """Release the write intents and the view, and discard any uncommitted writes."""
         if not self.is_open:
             return
         self.is_open = False
         self._release()
-        # Its session remembers it, for as long as there is no other.
+        # Free the staged data: the session refers to this object until its next transaction.
         self._states, self.steps, self.made, self._real = {}, [], {}, {}
         self.view.close()
         self._engine.transactions.forget(self)
@@ -309,4 +308,4 @@ class Transaction:
 
 
 def _nothing() -> None:
-    """Tell nobody."""
+    """Default callback."""

@@ -1,8 +1,8 @@
-"""Claims: what open transactions keep others from changing in one collection.
+"""Write intents: the records and unique keys locked by open transactions.
 
-A transaction claims each record that it changes or deletes, and each key of a unique index that it
-takes. Keys that it gives up need no claim: until the commit the records that have them are there as
-they were, and in the way of others.
+A transaction holds an intent on each record that it updates or deletes, and on each unique index
+key that it adds. Keys that it removes need no intent: until the commit they remain in the index,
+where they block other writers.
 """
 
 from __future__ import annotations
@@ -23,34 +23,32 @@ CONFLICT: Final = (
 
 
 class Holder(Protocol):
-    """A transaction that has claims.
+    """A transaction that holds write intents.
 
     Attributes:
-        ended: Opens when it has none any more.
-
+        ended: Opens when it has released them.
     """
 
     ended: Latch
 
     @property
     def is_prepared(self) -> bool:
-        """Whether another server decides what becomes of it: `end` does nothing then."""
+        """Whether it is prepared, in which case `end` does nothing."""
 
     def end(self) -> None:
-        """End it, so that its client runs it again."""
+        """Abort the transaction, so that its client retries it."""
 
 
 def write_conflict() -> MongoError:
-    """Return the error for a change to what another one has changed since, or is changing."""
+    """Return the WriteConflict (112) error for a write that lost to a concurrent one."""
     return MongoError(Code.WRITE_CONFLICT, CONFLICT)
 
 
 class IntentConflictError(MongoError):
-    """A write has met what a transaction claims: it has to wait for the end, and look again.
+    """A write met a write intent. It must wait for the holder to end and then retry.
 
     Attributes:
-        holder: The transaction.
-
+        holder: The transaction that holds the intent.
     """
 
     def __init__(self, holder: Holder) -> None:
@@ -59,12 +57,11 @@ class IntentConflictError(MongoError):
 
 
 class WriteIntents:
-    """The claims on one collection; a collection without any has no such object.
+    """The write intents on one collection. The object exists only while there are any.
 
     Attributes:
-        records: Who has claimed a record, by its number.
-        keys: Who has claimed a key, by the index's name and the key.
-
+        records: The holder of each record's intent, by record id.
+        keys: The holder of each key's intent, by (index name, key).
     """
 
     __slots__ = ("keys", "records")
@@ -74,17 +71,17 @@ class WriteIntents:
         self.keys: dict[tuple[str, bytes], Holder] = {}
 
     def check_record(self, rid: int, by: str) -> None:
-        """Raise ClaimedError where a write outside of transactions has to wait for one.
+        """Raise IntentConflictError if a non-transactional write must wait for this record.
 
-        What the server writes for itself, `by` as the log names it, does not wait: it ends the
-        transaction, which its client runs again, unless that is prepared.
+        Internal writes, identified by their origin `by`, do not wait. They abort the holder, whose
+        client then retries, unless the holder is prepared.
         """
         holder = self.records.get(rid)
         if holder is not None:
             _meet(holder, by)
 
     def check_keys(self, index: Index, keys: Iterable[bytes], by: str) -> None:
-        """Do the same for keys that the write would take."""
+        """Like `check_record`, for the unique keys that a write would add."""
         if not index.unique:
             return
         for key in keys:

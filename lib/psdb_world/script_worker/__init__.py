@@ -1,1 +1,1 @@
-"""The process that runs users' JavaScript: a program of its own, started by `real_scripts`."""
+"""The worker process that runs user JavaScript, started by `psdb_world.javascript`."""

@@ -1,10 +1,11 @@
-"""Run JavaScript for a server: frames in on standard input, frames out on standard output.
+"""The JavaScript worker: reads requests from standard input and replies on standard output.
 
-It says `+` when it is ready. A frame is its length (4 bytes), a session (8 bytes), both
-little-endian, and UTF-8 text. The text goes to the dispatcher that `prelude.js` makes, and its
-answer (length and text) goes back. Another session
-means a fresh context: no script sees what another operation's scripts left behind. Whoever
-started this process ends it when a script takes too long; limits on memory are kept here.
+It writes `+` when it is ready. A request is a length (4 bytes) and a session id (8 bytes), both
+little-endian, followed by UTF-8 text. The text is passed to the dispatcher defined in `prelude.js`,
+and the reply is a length and text. A new session id gets a fresh context, so a script never sees
+the state of another operation.
+
+The parent process enforces timeouts by killing this one. Memory limits are enforced here.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def _limit_process(heap_bytes: int) -> None:
 
 
 def _end_with(parent: int) -> None:
-    """End when the server does, also in the middle of a script that never ends."""
+    """Exit when the parent process does, even in the middle of a script that never returns."""
     while os.getppid() == parent:
         time.sleep(PARENT_CHECK_SECONDS)
     os._exit(1)
@@ -78,12 +79,12 @@ def _serve(heap_bytes: int) -> None:
         text = _read(source, size).decode()
         try:
             if asked != session or dispatch is None:
-                dispatch = None  # the old context goes first
+                dispatch = None  # free the old context first
                 dispatch = _make_dispatcher(prelude, heap_bytes)
                 session = asked
             answer = dispatch(text)
         except quickjs.JSException as error:
-            # What not even the dispatcher could catch: memory or stack ran out in it as well.
+            # The dispatcher itself failed: it ran out of memory or stack too.
             dispatch = None
             answer = "!" + str(error).partition("\n")[0]
         data = answer.encode("utf-8", "replace")

@@ -1,14 +1,14 @@
-// What a script finds in its context, and the dispatcher that runs it.
+// The globals available to user scripts, and the dispatcher that runs them.
 //
-// The value of this file is a function from text to text. It takes JSON:
+// This file evaluates to a function from JSON text to JSON text. The request is
 //   {k: kind, f: source, s: scope, a: [[this, arguments], ...]}
-// and gives {r: [result, ...]} or {e: message, n: calls done before the error}.
-// Kinds: "where" (a boolean a call), "fn" (the value), "map" (the list of [key, value] emitted),
-// "compile" (nothing is run).
+// and the reply is {r: [result, ...]} or {e: message, n: calls completed before the error}.
+// The kind determines each call's result: "where" (a boolean), "fn" (the return value), "map" (the
+// list of emitted [key, value] pairs) or "compile" (only checks the syntax).
 //
-// Values are JSON where JSON can say them, and {$: kind, ...} where not. A number that is an
-// integer in what comes in was an int32; in what goes out a plain number is a double. An object
-// that came in remembers which of its fields were int32: they stay so if they are unchanged.
+// Values are plain JSON where possible, and {$: kind, ...} otherwise. An integer in a request is an
+// int32; a plain number in a reply is a double. An object from a request remembers which of its
+// fields were int32, and they keep that type if the script leaves them unchanged.
 (function () {
   "use strict";
   const global = globalThis;
@@ -235,7 +235,7 @@
     return new Date(at);
   }
 
-  // ---- The functions of the server's shell
+  // ---- Built-in functions
 
   function tojson(value, indent, nolint, depth) {
     if (depth > DEPTH_MAX) throw new Error("tojson: object is nested too deep");
@@ -294,7 +294,7 @@
   extend(Object, "bsonsize", undefined);
   extend(Date.prototype, "tojson", function () { return tojson(this); });
 
-  // ---- Values in
+  // ---- Decoding request values
 
   const IN = {
     b: (v) => new BinData(v.s, v.v),
@@ -345,7 +345,7 @@
     return value;
   }
 
-  // ---- Values out
+  // ---- Encoding reply values
 
   function flatten(value, known, name, depth) {
     switch (typeof value) {
@@ -402,7 +402,7 @@
     return undefined;
   }
 
-  // ---- Running
+  // ---- Execution
 
   const evaluate = global.eval, MakeFunction = Function;
   const compiled = new Map();
@@ -430,7 +430,7 @@
     return withLastValue(text) || MakeFunction(source);
   }
 
-  // Statements that end with an expression give its value, as long as none of them returns.
+  // Code without a `return` statement evaluates to its last expression.
   function withLastValue(text) {
     if (!isScript(text)) return undefined;
     for (let at = text.length - 1; at > 0; at--) {
@@ -450,7 +450,7 @@
     }
   }
 
-  // Outside of a function a `return` is an error; the block is parsed and never run.
+  // Outside a function, `return` is a syntax error. The block is parsed but never run.
   function isScript(text) {
     try { evaluate("throw 0; {\n" + text + "\n}"); } catch (error) { return error === 0; }
   }
