@@ -90,7 +90,7 @@ class ForkServer:
         if not self.pid:
             self._sock.close()
             os.close(self._lifeline)
-            _Forker(inner, lifeline, main, scratch).run(roles)
+            ForkLoop(inner, lifeline, main, scratch).run(roles)
         inner.close()
         os.close(lifeline)
         self._children: dict[str, Child] = {}
@@ -126,7 +126,7 @@ class ForkServer:
         self._writer.close()
 
 
-class _Forker:
+class ForkLoop:
     """The main loop of the fork server process."""
 
     def __init__(
@@ -145,7 +145,7 @@ class _Forker:
         os.setsid()  # Ctrl-C must reach only the supervisor
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_IGN)
-        preload(roles)
+        _preload(roles)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._woken)
         selector = selectors.DefaultSelector()
@@ -191,7 +191,7 @@ class _Forker:
             self._send_event({"name": self._names.pop(pid), "code": code})
 
     def _fork(self, request: dict[str, Any]) -> None:
-        preload([request["arguments"][0]])
+        _preload([request["arguments"][0]])
         pid = os.fork()
         if pid:
             self._names[pid] = request["name"]
@@ -199,7 +199,7 @@ class _Forker:
             return
         code = 1
         try:
-            self._detach(request)
+            self.set_up_child(request)
             if EXECS:
                 os.execv(sys.executable, [sys.executable, "-m", "psdb", *request["arguments"]])  # noqa: S606
             code = self._main(request["arguments"])
@@ -214,7 +214,7 @@ class _Forker:
                 sys.stderr.flush()
             os._exit(code)
 
-    def _detach(self, request: dict[str, Any]) -> None:
+    def set_up_child(self, request: dict[str, Any]) -> None:
         """Give a new child its own session, signal handlers, standard streams and title."""
         os.setsid()
         signal.set_wakeup_fd(-1)
@@ -240,7 +240,7 @@ class _Forker:
         setproctitle(" ".join(["psdb", *without_passwords(request["arguments"])]))
 
 
-def preload(roles: list[str]) -> None:
+def _preload(roles: list[str]) -> None:
     """Import the modules of these roles and exclude them from garbage collection."""
     if EXECS:
         return

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
 import struct
 import subprocess
-import sys
 import time
 from pathlib import Path
 from types import TracebackType
@@ -15,9 +15,10 @@ from typing import Any, Self
 
 import bson
 
+from support.forking import PSDB, Process, start_psdb
 from support.server_bugs import LOGS
+from support.sources import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 START_SECONDS_MAX = 30
 STOP_SECONDS_MAX = 20
 
@@ -81,7 +82,7 @@ class Server:
 
     """
 
-    program: tuple[str, ...] = ("-m", "psdb")
+    program: tuple[str, ...] = PSDB
     open_files_max: int | None = None
 
     def __init__(
@@ -92,7 +93,7 @@ class Server:
         self.dbpath = dbpath
         self.port = port
         self.log_path = dbpath.parent / f"{dbpath.name}.log"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
 
     @classmethod
     def up(cls, dbpath: Path, *flags: str, port: int = 0, tree: Path = ROOT) -> Self:
@@ -106,22 +107,19 @@ class Server:
     def start(self) -> None:
         """Start the process and wait until it listens."""
         self.dbpath.parent.mkdir(parents=True, exist_ok=True)
-        with self.log_path.open("ab") as log:
-            offset = log.tell()
-            python = sys.executable if self.tree == ROOT else str(self.tree / ".venv/bin/python")
-            command = [python, *self.program, *self.arguments, "--port", str(self.port)]
-            if self.open_files_max is not None:
-                limited = f'ulimit -n {self.open_files_max} && exec "$@"'
-                command = ["sh", "-c", limited, "sh", *command]
-            self.process = subprocess.Popen(
-                command,
-                stdout=log,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                cwd=self.tree,
-                env=os.environ | {"PYTHONUNBUFFERED": "1"},
-            )
-            LOGS.watch(self.log_path, lambda: self.process.poll() is None)
+        offset = self.log_path.stat().st_size if self.log_path.exists() else 0
+        wrapper: tuple[str, ...] = ()
+        if self.open_files_max is not None:
+            wrapper = ("sh", "-c", f'ulimit -n {self.open_files_max} && exec "$@"', "sh")
+        self.process = start_psdb(
+            [*self.arguments, "--port", str(self.port)],
+            self.log_path,
+            self.log_path,
+            tree=self.tree,
+            program=self.program,
+            wrapper=wrapper,
+        )
+        LOGS.watch(self.log_path, lambda: self.process.poll() is None)
         self.port = self._wait_for_port(offset)
 
     def _wait_for_port(self, offset: int) -> int:
@@ -131,8 +129,6 @@ class Server:
             text = self.log_path.read_bytes()[offset:].decode(errors="replace")
             for line in text.splitlines():
                 if '"Waiting for connections"' in line and line.endswith("}"):
-                    import json
-
                     return int(json.loads(line)["attr"]["port"])
             if self.process.poll() is not None:
                 raise AssertionError(f"psdb ended with {self.process.returncode}:\n{text[-3000:]}")

@@ -7,9 +7,7 @@ import json
 import os
 import re
 import signal
-import subprocess
 import sys
-import threading
 import time
 from pathlib import Path
 from types import TracebackType
@@ -18,9 +16,11 @@ from typing import Any, Self
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
+from support.forking import PSDB, Process, start_psdb
 from support.server_bugs import LOGS
+from support.sources import ROOT
+from support.waiting import wait_until
 
-ROOT = Path(__file__).resolve().parents[3]
 READY_SECONDS_MAX = 60
 Client = MongoClient[dict[str, Any]]
 
@@ -35,14 +35,16 @@ class Cluster:
 
     """
 
-    program: tuple[str, ...] = ("-m", "psdb")
+    program: tuple[str, ...] = PSDB
 
     def __init__(self, dbpath: Path, *flags: str, port: int = 0, checkout: Path = ROOT) -> None:
         self.checkout = checkout
         self.python = sys.executable if checkout == ROOT else str(checkout / ".venv/bin/python")
         self.dbpath = dbpath
         self._arguments = ["up", "--dbpath", str(dbpath), "--port", str(port), *flags]
-        self.process: subprocess.Popen[str] | None = None
+        self.process: Process | None = None
+        self._output = dbpath.parent / f"{dbpath.name}.out"
+        self._errors = dbpath.parent / f"{dbpath.name}.err"
         self.uri = ""
         self.ready_seconds = 0.0
         self._clients: list[Client] = []
@@ -51,34 +53,38 @@ class Cluster:
         """Start it and wait for its connection string."""
         self.dbpath.parent.mkdir(parents=True, exist_ok=True)
         began = time.monotonic()
-        errors = (self.dbpath.parent / f"{self.dbpath.name}.err").open("ab")
-        with errors:
-            self.process = subprocess.Popen(
-                [self.python, *self.program, *self._arguments],
-                stdout=subprocess.PIPE,
-                stderr=errors,
-                stdin=subprocess.DEVNULL,
-                cwd=self.checkout,
-                text=True,
-            )
-        for files in (self.dbpath / "*.log", self.dbpath.parent / f"{self.dbpath.name}.err"):
+        self._output.write_bytes(b"")
+        self.process = start_psdb(
+            self._arguments, self._output, self._errors, tree=self.checkout, program=self.program
+        )
+        for files in (self.dbpath / "*.log", self._errors):
             LOGS.watch(files, lambda: self.process.poll() is None)
-        assert self.process.stdout is not None
-        killer = threading.Timer(READY_SECONDS_MAX, self.process.kill)
-        killer.start()
-        line = self.process.stdout.readline()
-        killer.cancel()
-        assert line.startswith("PSDB is ready: "), f"{line}{self.errors()}"
-        self.uri = line.removeprefix("PSDB is ready: ").strip()
+        self.uri = self._read_line("PSDB is ready: ")
         self.ready_seconds = time.monotonic() - began
 
+    def _read_line(self, prefix: str) -> str:
+        """Wait for a line of output that starts with `prefix`, and return the rest of it."""
+
+        def printed() -> re.Match[str] | None:
+            assert self.process.poll() is None, self.output() + self.errors()
+            return re.search(f"^{prefix}(.*)\n", self.output(), re.MULTILINE)
+
+        try:
+            return wait_until(printed, f"psdb prints {prefix!r}", seconds=READY_SECONDS_MAX)[1]
+        except AssertionError:
+            self.process.kill()
+            raise
+
     def read_shared_uri(self) -> str:
-        """Return the connection string of the routers' shared port, which it prints next."""
-        return self.process.stdout.readline().removeprefix("All routers behind one port: ").strip()
+        """Return the connection string of the port that all routers share."""
+        return self._read_line("All routers behind one port: ")
+
+    def output(self) -> str:
+        """Return the standard output since the last start."""
+        return self._output.read_text(encoding="utf-8")
 
     def errors(self) -> str:
-        """Return what it wrote beside the connection string."""
-        return (self.dbpath.parent / f"{self.dbpath.name}.err").read_text(encoding="utf-8")
+        return self._errors.read_text(encoding="utf-8")
 
     def stop(self) -> int:
         """End it as Ctrl-C does; return its exit code."""
@@ -88,10 +94,7 @@ class Cluster:
         self._clients = []
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGINT)
-        code = self.process.wait(60)
-        assert self.process.stdout is not None
-        self.process.stdout.close()
-        return code
+        return self.process.wait(60)
 
     def __enter__(self) -> Self:
         self.start()
