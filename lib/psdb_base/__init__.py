@@ -1,1 +1,1 @@
-"""Floor 1: values without I/O: errors, BSON, order, paths, Extended JSON lines, limits."""
+"""The bottom layer, free of I/O: errors, BSON, value ordering, paths, Extended JSON and limits."""

@@ -1,4 +1,4 @@
-"""`host:port`, as servers are named in configurations and on command lines."""
+"""Parsing of `host:port` server addresses."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ DEFAULT_PORT: Final = 27017
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Split `host:port`; an IPv6 host may stand in brackets, and 27017 need not be said.
+    """Split `host:port`. An IPv6 host may be in brackets, and the port defaults to 27017.
 
-    Raises FailedToParse (9) without a host, or for a port that is no number from 1 to 65535.
+    Raises FailedToParse (9) if the host is empty or the port is not between 1 and 65535.
     """
     host, colon, port = address.rpartition(":")
     if not colon or port.endswith("]"):

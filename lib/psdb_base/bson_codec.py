@@ -1,10 +1,9 @@
-"""BSON bytes to documents and back: PyMongo's C codec where it is exact, else our own.
+"""BSON encoding and decoding, with PyMongo's C codec as the fast path.
 
-The C decoder is fast and lossy: it turns symbol into str, undefined into None, a `$ref` object
-into a DBRef, and drops unknown regex options. What it decoded is therefore encoded again and
-compared; any other document takes `psdb_base.exact_codec`, which is slower and loses nothing.
-
-A repeated field name keeps its first place and its last value in the decoded `dict`.
+The C decoder is fast but lossy: it turns symbol into str, undefined into None and a `$ref` object
+into a DBRef, and it drops unknown regex options. Its result is therefore re-encoded and compared
+with the input. Documents that do not round-trip go to `psdb_base.exact_codec`, which is slower but
+lossless. In the decoded `dict`, a duplicate field name keeps its first position and its last value.
 """
 
 from __future__ import annotations
@@ -34,39 +33,38 @@ OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS,
     uuid_representation=UuidRepresentation.UNSPECIFIED,
 )
-"""How the C codec maps types: the table of `psdb_base.values`."""
+"""Codec options that produce the Python types listed in `psdb_base.values`."""
 
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_MESSAGE_MAX
-"""A document of no more bytes cannot nest too deep."""
-# Where PyMongo was installed without a compiler (Alpine), these are its Python equivalents.
-_c_decode: Final = bson._bson_to_dict  # noqa: SLF001 -- the fast entry, without per-call set-up
+"""A document up to this size cannot exceed the nesting limit."""
+# If PyMongo was installed without its C extension (as on Alpine), these are pure Python.
+_c_decode: Final = bson._bson_to_dict  # noqa: SLF001 -- avoids the per-call setup of bson.decode
 _c_decode_all: Final = bson._decode_all  # noqa: SLF001
 _c_encode: Final = bson._dict_to_bson  # noqa: SLF001
-if not bson.has_c():  # they take four frames for each level of a document
+if not bson.has_c():  # the pure Python codec uses four stack frames per nesting level
     sys.setrecursionlimit(max(sys.getrecursionlimit(), 1000 + 10 * NESTING_REPLY_MAX))
-_CANNOT: Final = (
+_C_CODEC_ERRORS: Final = (
     InvalidDocument,
     OverflowError,
     UnicodeError,
     RecursionError,
     ValueError,
     TypeError,
-    SystemError,  # of binaries of subtype 255, by older PyMongos
+    SystemError,  # raised by older PyMongo versions for binary subtype 255
 )
-"""How the C codec refuses a document: `exact_codec` takes it, or words the error."""
+"""Exceptions from the C codec. `exact_codec` then handles the document or reports the error."""
 _size_at: Final = struct.Struct("<I").unpack_from
-_PLACES: Final = [b"\x03%d\0" % place for place in range(1024)]
+_ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
 _DOLLAR_NAME: Final = re.compile(rb"\$(?<=[\x01-\x13\x7f\xff]\$)")
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
 
 
 def decode(raw: bytes) -> Document:
-    """Decode one BSON document exactly.
+    """Decode one BSON document losslessly.
 
     Raises:
         MongoError: InvalidBSON (22) for malformed bytes, Overflow (15) for more than
             `NESTING_MESSAGE_MAX` levels.
-
     """
     if len(raw) > _SHALLOW_BYTES:
         check_depth(raw, NESTING_MESSAGE_MAX)
@@ -76,23 +74,23 @@ def decode(raw: bytes) -> Document:
             if _c_encode(doc, False, OPTIONS, False) == raw:
                 return doc
         except (InvalidBSON, RecursionError, SystemError):
-            pass  # the exact decoder words the error
+            pass  # the exact decoder produces MongoDB's error message
     return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
 
 
 def decode_exactly(raw: bytes) -> Document | None:
-    """Decode by the C codec alone; None unless that gives the same bytes back, and no `$` name."""
+    """Decode with the C codec only; return None unless it round-trips and has no `$` names."""
     if 0x24 in raw and _DOLLAR_NAME.search(raw):
         return None
     try:
         doc: Document = _c_decode(raw, OPTIONS)
         return doc if _c_encode(doc, False, OPTIONS, False) == raw else None
-    except (InvalidBSON, *_CANNOT):
+    except (InvalidBSON, *_C_CODEC_ERRORS):
         return None
 
 
 def decode_plain(raw: bytes) -> Document:
-    """Decode bytes that are known to be plain (see `is_plain`), without any check."""
+    """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
     return _c_decode(raw, OPTIONS)
 
 
@@ -106,7 +104,7 @@ def encode(doc: Mapping[str, Any]) -> bytes:
     """
     try:
         raw: bytes = _c_encode(doc, False, OPTIONS, False)
-    except _CANNOT:
+    except _C_CODEC_ERRORS:
         return exact_codec.encode(doc, NESTING_REPLY_MAX)
     if len(raw) > _SHALLOW_BYTES:
         check_depth(raw, NESTING_REPLY_MAX)
@@ -114,17 +112,16 @@ def encode(doc: Mapping[str, Any]) -> bytes:
 
 
 def is_plain(raw: bytes, doc: Document | None = None) -> bool:
-    """Tell whether a valid document survives the C codec and Extended JSON bit for bit.
+    """Return whether a valid document is plain: lossless in the C codec and in Extended JSON.
 
-    Plain documents encode to the same bytes again and hold no NaN, infinity, `$ref` object or
+    A plain document re-encodes to the same bytes and contains no NaN, infinity, `$ref` object or
     field name that begins with `$`.
 
     Args:
         raw: A valid BSON document.
-        doc: What it decodes to, when the caller has it.
-
+        doc: The decoded document, if the caller already has it.
     """
-    doubtful = (0x24 in raw and _DOLLAR_NAME.search(raw) is not None) or (
+    needs_scan = (0x24 in raw and _DOLLAR_NAME.search(raw) is not None) or (
         (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
     )
     if doc is None:
@@ -134,16 +131,16 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
             return False
     except (InvalidDocument, SystemError):
         return False
-    return not doubtful or not exact_codec.holds_unplain(raw)
+    return not needs_scan or not exact_codec.has_non_plain_values(raw)
 
 
 def decode_all(raws: list[bytes]) -> list[Document]:
-    """Decode documents as `decode` does, where it can by one call of the C codec."""
+    """Decode documents like `decode`, with a single call to the C codec if possible."""
     return decode_at_once(raws) or list(map(decode, raws))
 
 
 def decode_at_once(raws: list[bytes]) -> list[Document] | None:
-    """Decode several documents by the C codec alone; None unless that gives their bytes back."""
+    """Decode several documents with the C codec only; return None unless all round-trip."""
     joined = b"".join(raws) if len(raws) > 1 else b""
     if not joined or b"$ref\0" in joined or not _are_shallow(raws, NESTING_MESSAGE_MAX):
         return None
@@ -153,17 +150,21 @@ def decode_at_once(raws: list[bytes]) -> list[Document] | None:
 def decode_many(
     raws: list[bytes], joined: bytes, depth_max: int, decoded: list[Document] | None = None
 ) -> list[Document] | None:
-    """Decode unchecked documents by the C codec alone; None when one is not for it.
+    """Decode unvalidated documents with the C codec only; return None if any is unsuitable.
 
-    Such a one is malformed, too deep, not given back exactly, or has a name that begins with `$`.
-    `decoded` is what `decode_at_once` has made of them, if it has.
+    A document is unsuitable if it is malformed, is nested too deeply, does not round-trip, or has a
+    field name that begins with `$`. `decoded` is the result of `decode_at_once`, if available.
     """
     if not _are_shallow(raws, depth_max):
         return None
     docs = _decode_joined(raws, joined) if decoded is None else decoded
     if docs is None or b"$" not in joined:
         return docs
-    return None if any(map(exact_codec.holds_unplain, filter(_DOLLAR_NAME.search, raws))) else docs
+    return (
+        None
+        if any(map(exact_codec.has_non_plain_values, filter(_DOLLAR_NAME.search, raws)))
+        else docs
+    )
 
 
 def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
@@ -172,7 +173,7 @@ def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
             for raw in raws:
                 if len(raw) > NESTED_LEVEL_BYTES_MIN * depth_max:
                     check_depth(raw, depth_max)
-    except (MongoError, *_CANNOT):
+    except (MongoError, *_C_CODEC_ERRORS):
         return False
     return True
 
@@ -180,29 +181,29 @@ def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
 def _decode_joined(raws: list[bytes], joined: bytes) -> list[Document] | None:
     try:
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
-        again = _c_encode({"": docs}, False, OPTIONS, False)
-    except (InvalidBSON, *_CANNOT):
+        reencoded = _c_encode({"": docs}, False, OPTIONS, False)
+    except (InvalidBSON, *_C_CODEC_ERRORS):
         return None
-    return docs if again[6:-1] == array_of(raws) else None
+    return docs if reencoded[6:-1] == array_of(raws) else None
 
 
 def encode_plain(docs: list[Document]) -> list[bytes]:
-    """Encode documents that were stored as plain ones (see `is_plain`)."""
+    """Encode documents that were stored as plain (see `is_plain`)."""
     try:
         array: bytes = _c_encode({"": docs}, False, OPTIONS, False)
-    except _CANNOT:  # by another PyMongo
+    except _C_CODEC_ERRORS:  # they were classified as plain under another PyMongo version
         return list(map(encode, docs))
     raws, end = [], len(b"size\x04\0size")
     for _ in docs:
-        start = array.index(0, end) + 1  # behind its place's name
+        start = array.index(0, end) + 1  # skip the element's array key
         end = start + _size_at(array, start)[0]
         raws.append(array[start:end])
     return raws
 
 
 def array_of(raws: list[bytes]) -> bytes:
-    """Return the BSON array, with its length and end, of documents that are encoded."""
-    names = _PLACES[: len(raws)]
+    """Build a complete BSON array from encoded documents."""
+    names = _ARRAY_ELEMENT_HEADERS[: len(raws)]
     names += map(b"\x03%d\0".__mod__, range(len(names), len(raws)))
     parts = [b"\0"] * (2 * len(raws) + 1)
     parts[:-1:2], parts[1::2] = names, raws
@@ -211,7 +212,7 @@ def array_of(raws: list[bytes]) -> bytes:
 
 
 def split(raws: bytes) -> Iterator[bytes]:
-    """Yield valid documents that were written one after the other."""
+    """Split a concatenation of valid BSON documents."""
     end, size = 0, len(raws)
     while end < size:
         start, end = end, end + _size_at(raws, end)[0]

@@ -1,7 +1,7 @@
-"""MongoDB's error codes that have names, from its public table of error codes.
+"""MongoDB's named error codes, from its public table of error codes.
 
-One row a code, sorted by number, in Python's spelling; `CODE_NAMES` has MongoDB's. Codes without
-a name are plain integers in the code that raises them (`MongoError(40415, …)`).
+The codes are sorted by number and use Python's naming style; `CODE_NAMES` has MongoDB's spelling.
+Unnamed codes are written as plain integers where they are raised, as in `MongoError(40415, ...)`.
 """
 
 from enum import IntEnum
@@ -9,7 +9,7 @@ from typing import Final
 
 
 class Code(IntEnum):
-    """A named error code, in capitals: `BadValue` is `Code.BAD_VALUE`."""
+    """A named error code: `BadValue` is `Code.BAD_VALUE`."""
 
     OK = 0
     INTERNAL_ERROR = 1
@@ -469,7 +469,7 @@ _IRREGULAR: Final[dict[int, str]] = {
     Code.LDAP_ROLE_ACQUISITION_ERROR: "LDAPRoleAcquisitionError",
     Code.BSON_OBJECT_TOO_LARGE: "BSONObjectTooLarge",
 }
-"""Names with letters that stay large, or small."""
+"""Names whose capitalization cannot be derived from the enum member's name."""
 
 CODE_NAMES: Final[dict[int, str]] = {
     int(code): _IRREGULAR.get(code) or "".join(map(str.capitalize, code.name.split("_")))

@@ -1,7 +1,7 @@
-"""Decimal128 by its bits: sign, coefficient and exponent as exact Python integers.
+"""Decoding of Decimal128 values into sign, coefficient and exponent.
 
-`bson.Decimal128` knows its 16 bytes (`bid`, little-endian, binary integer decimal) and can make a
-`decimal.Decimal` of them, slowly. Order and Extended JSON need the exact number only.
+`bson.Decimal128` exposes its 16 bytes (`bid`: little-endian binary integer decimal) and can convert
+them to a `decimal.Decimal`, but slowly. Ordering and Extended JSON need only the exact integers.
 """
 
 from __future__ import annotations
@@ -17,10 +17,11 @@ _SIGN: Final = 1 << 127
 
 
 class Parts(NamedTuple):
-    """`kind` is "finite", "infinity" or "nan"; a finite number is ±coefficient · 10^exponent.
+    """A decoded Decimal128. A finite value is ±coefficient · 10^exponent.
 
-    `canonical` tells whether these parts name the bits: coefficients that are too large (they count
-    as zero), signalling NaN, signed NaN and NaN payloads are not canonical.
+    `kind` is "finite", "infinity" or "nan". `canonical` is whether the other fields determine the
+    original bits. Oversized coefficients (which count as zero), signaling NaN, signed NaN and NaN
+    payloads are not canonical.
     """
 
     kind: str
@@ -31,7 +32,7 @@ class Parts(NamedTuple):
 
 
 def parts(value: Decimal128) -> Parts:
-    """Take a Decimal128 apart, exactly."""
+    """Decode a Decimal128 exactly."""
     bits = int.from_bytes(value.bid, "little")
     negative = bits >= _SIGN
     top = (bits >> 122) & 0x1F
@@ -42,7 +43,7 @@ def parts(value: Decimal128) -> Parts:
             return Parts("finite", negative, coefficient, exponent, True)
         return Parts("finite", negative, 0, exponent, False)
     if top < 30:
-        # The second form would hold coefficients beyond 34 digits only: the value is zero.
+        # The second encoding form holds only coefficients over 34 digits, which count as zero.
         exponent = ((bits >> 111) & 0x3FFF) - EXPONENT_BIAS
         return Parts("finite", negative, 0, exponent, False)
     if top == 30:
@@ -51,7 +52,7 @@ def parts(value: Decimal128) -> Parts:
 
 
 def text(number: Parts) -> str:
-    """Write parts as `decimal.Decimal` does: plain where the exponent allows, else scientific."""
+    """Format a number as `decimal.Decimal` does, in plain or scientific notation."""
     sign = "-" if number.negative else ""
     if number.kind == "nan":
         return "NaN"

@@ -1,19 +1,20 @@
-"""The difference of two versions of a document: what an update has changed.
+"""Document diffs: the delta between two versions of a document, as produced by an update.
 
-A diff is a document with any of these fields, applied in this order:
+A diff is a document with any of these fields, which are applied in this order:
 
-| field | of an object | of an array |
+| field | in an object diff | in an array diff |
 |---|---|---|
-| `d` | list of names removed | |
+| `d` | list of deleted field names | |
 | `l` | | length of the new array |
-| `t` | | true: the old one was longer |
-| `u` | names to new values, set in place | positions (as text) to new values |
-| `s` | names to diffs of inner objects and arrays | positions to diffs |
-| `i` | names to values, added behind the rest in this order | |
+| `t` | | true if the array was truncated |
+| `u` | new values by name, set in place | new values by position (as a string) |
+| `s` | diffs of nested objects and arrays by name | nested diffs by position |
+| `i` | fields to append, in order | |
 
-A field that has moved to the end is removed and added. A diff of an array also holds `a: true`.
-`apply` copies what it changes and shares the rest.
-Names stand for themselves: `.`, `$` and empty names mean nothing special.
+A field that moved to the end is deleted and appended. An array diff also contains `a: true`.
+`apply` copies the containers that it changes and shares the rest with the old version.
+
+Field names are literal: `.`, `$` and the empty name have no special meaning.
 """
 
 from __future__ import annotations
@@ -26,36 +27,37 @@ from psdb_base import order
 from psdb_base.values import Document
 
 _LEVELS_MAX: Final = 10
-"""Further down a value that has changed is set whole. Each level of a document takes two of its
-diff, which must not nest deeper than a message may."""
+"""Below this depth a changed value is replaced whole.
+
+Each document level adds two levels to the diff, which must respect a message's nesting limit.
+"""
 
 
 class Added(NamedTuple):
-    """Elements were put behind those of an array: so many; None: those that were not there."""
+    """An append to an array: `number` elements, or None if only absent ones were added."""
 
     number: int | None
 
 
 Places: TypeAlias = Mapping[str, "Places | Added | None"]
-"""Where an update has written, by name: further places below, or None for a value set whole."""
+"""A tree of the paths that an update wrote. None marks a value that was replaced whole."""
 Along: TypeAlias = Callable[[], Places]
 
 
 def diff(old: Document, new: Document, along: Along | None = None) -> Document:
-    """Return what turns `old` into exactly `new`, field order and types included.
+    """Return the diff that turns `old` into exactly `new`, including field order and types.
 
     Args:
-        old: A document.
-        new: What has become of it.
-        along: Tells where an update has written: the diff says the same as the update then. Else
-            a value of which most has changed is set whole.
-
+        old: The previous version.
+        new: The new version.
+        along: Returns the paths that the update wrote, so that the diff can mirror the update.
+            Without it, a value that has mostly changed is replaced whole.
     """
     return _diff_objects(old, new, _LEVELS_MAX, along)
 
 
 def apply(old: Document, delta: Document) -> Document:
-    """Return the document that `delta` makes of `old`; `old` is left as it is."""
+    """Return the result of applying `delta` to `old`, which is not modified."""
     result = dict(old)
     for name in delta.get("d", ()):
         del result[name]
@@ -81,11 +83,11 @@ def _apply_value(old: Any, delta: Document) -> Any:
 def _diff_objects(
     old: Document, new: Document, levels: int, along: Along | None = None
 ) -> Document:
-    """Diff two objects (empty: nothing changed), down so many levels."""
+    """Diff two objects down to a depth of `levels`. The result is empty if they are identical."""
     removed: list[str] = []
     kept: Iterable[str] = old
     count = len(old)
-    # What is new must stand behind what was kept, in the old order.
+    # In a diff, retained fields keep their order and appended fields follow them.
     if list(old) != list(islice(new, count)):
         kept = unmoved = _unmoved(old, new)
         removed = [name for name in old if name not in unmoved]
@@ -110,11 +112,13 @@ def _diff_objects(
 
 
 def _unmoved(old: Document, new: Document) -> dict[str, None]:
-    """Return the names at the beginning of `new` that `old` has in the same order."""
+    """Return the longest prefix of the field names of `new` that is a subsequence of `old`."""
     names: dict[str, None] = {}
-    left = iter(old)
+    remaining = iter(old)
     for name in new:
-        if not any(one == name for one in left):  # it goes on behind the last one
+        if not any(
+            old_name == name for old_name in remaining
+        ):  # the search resumes after the previous match
             break
         names[name] = None
     return names
@@ -123,7 +127,7 @@ def _unmoved(old: Document, new: Document) -> dict[str, None]:
 def _diff_arrays(
     old: list[Any], new: list[Any], levels: int, along: Along | None = None
 ) -> Document:
-    """Diff two arrays (empty: nothing changed)."""
+    """Diff two arrays. The result is empty if they are identical."""
     updated: Document = {}
     inner: Document = {}
     for index, (value, other) in enumerate(zip(old, new, strict=False)):
@@ -131,7 +135,8 @@ def _diff_arrays(
             _diff_values(str(index), value, other, updated, inner, levels, along)
     written = along() if along is not None and len(old) < len(new) else {}
     for index in range(len(old), len(new)):
-        if new[index] is not None or not written or str(index) in written:  # else it only fills up
+        # Null padding is implied by the new length.
+        if new[index] is not None or not written or str(index) in written:
             updated[str(index)] = new[index]
     if len(old) == len(new) and not updated and not inner:
         return {}
@@ -140,9 +145,9 @@ def _diff_arrays(
 
 
 def _has_grown(old: list[Any], new: list[Any], count: int | None) -> bool:
-    """Tell whether an array that was not empty has so many elements more behind the old ones."""
-    more = len(new) - len(old)
-    if not old or more <= 0 or count not in (None, more):
+    """Return whether `new` is a non-empty `old` plus `count` (or, if None, any) new elements."""
+    appended = len(new) - len(old)
+    if not old or appended <= 0 or count not in (None, appended):
         return False
     return order.identical(old, new[: len(old)])
 
@@ -156,26 +161,26 @@ def _diff_values(
     levels: int,
     along: Along | None,
 ) -> None:
-    """Put what changed at `name` into `updated` or `inner`, nothing when nothing did."""
+    """Record the change at `name`, if there is one, in `updated` or `inner`."""
     kind = type(old)
     if kind is type(new) and (kind is dict or kind is list) and levels:
-        # Most is as it was: C tells that of a whole value at once.
+        # Most values are unchanged, and comparing their BSON in C detects that quickly.
         if order.identical(old, new):
             return
         compare: Any = _diff_objects if kind is dict else _diff_arrays
-        places = {} if along is None else along()
-        if name in places:
-            place = places[name]
-            if type(place) is Added:
-                place = {} if _has_grown(old, new, place.number) else None
-            if place is None:
+        written_paths = {} if along is None else along()
+        if name in written_paths:
+            subpaths = written_paths[name]
+            if type(subpaths) is Added:
+                subpaths = {} if _has_grown(old, new, subpaths.number) else None
+            if subpaths is None:
                 updated[name] = new
             else:
-                inner[name] = compare(old, new, levels - 1, lambda: place)
+                inner[name] = compare(old, new, levels - 1, lambda: subpaths)
             return
         delta = compare(old, new, levels - 1)
         touched = len(delta.get("u", ())) + len(delta.get("i", ())) + len(delta.get("d", ()))
-        # An inner value of which most has changed is set whole: its diff would be larger.
+        # Replace a nested value whole if most of it changed, because its diff would be larger.
         if 2 * touched <= len(new):
             inner[name] = delta
             return

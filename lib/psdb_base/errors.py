@@ -1,9 +1,9 @@
-"""The one exception that becomes an error reply.
+"""`MongoError`, the only exception that becomes an error reply.
 
-`MongoError` is the client's or the cluster's normal error; it carries a code from
-`psdb_base.codes` and MongoDB's message. An `AssertionError` is our own bug and is never
-turned into anything but InternalError with a loud log line. Conversion into a reply happens
-at one place (`psdb_server.dispatch.replies`).
+A `MongoError` is an expected failure caused by the client or the cluster. It carries a code from
+`psdb_base.codes` and MongoDB's message. An `AssertionError` is a bug in PSDB; it is always logged
+as an error and reported as InternalError (1). `psdb_server.dispatch.replies` is the only module
+that converts errors to replies.
 """
 
 from __future__ import annotations
@@ -21,19 +21,18 @@ E = TypeVar("E", bound=BaseException)
 
 
 def code_name(code: int) -> str:
-    """Return MongoDB's name of an error code, `Location<n>` for a code without a name."""
+    """Return MongoDB's name for an error code, or `Location<n>` if it has none."""
     return CODE_NAMES.get(code) or f"Location{code}"
 
 
 class MongoError(Exception):
-    """An error a client sees: `code`, `code_name`, `message`, error labels, further fields.
+    """An error that is reported to the client.
 
     Args:
-        code: A number of MongoDB's error table, named (`Code.BAD_VALUE`) or a location (40324).
+        code: A MongoDB error code, either named (`Code.BAD_VALUE`) or a location code (40324).
         message: The `errmsg` of the reply.
         labels: Error labels such as `RetryableWriteError`.
-        extra: Further fields of the reply (`keyPattern`, `keyValue`, `errInfo`, …).
-
+        extra: Additional reply fields, such as `keyPattern`, `keyValue` and `errInfo`.
     """
 
     def __init__(
@@ -51,9 +50,10 @@ class MongoError(Exception):
         self.extra = extra or {}
 
     def with_context(self, context: str) -> Self:
-        """Return the same error with what was being done in front of its message.
+        """Return a copy of the error with `context` prefixed to its message.
 
-        A new one: that of a failed disk, say, is raised again for everyone who asks.
+        The original is not modified, because a stored error (a disk failure, for example) is raised
+        repeatedly.
         """
         error = copy(self)
         error.message = f"{context} :: caused by :: {self.message}"
@@ -61,9 +61,10 @@ class MongoError(Exception):
         return error
 
     def copy(self) -> Self:
-        """Return a copy to be raised, for an error that is kept.
+        """Return a copy of a stored error, to be raised in its place.
 
-        The traceback of the one that is kept would refer to the frames of whom it was told last.
+        Raising the stored error itself would attach a traceback that keeps the caller's frames
+        alive.
         """
         return copy(self)
 
@@ -74,7 +75,6 @@ class MongoError(Exception):
 
     @property
     def code_name(self) -> str:
-        """MongoDB's name of the code."""
         return code_name(self.code)
 
     def __str__(self) -> str:
@@ -83,9 +83,9 @@ class MongoError(Exception):
 
 @contextmanager
 def error_context(context: str, *, but: Container[int] = ()) -> Iterator[None]:
-    """Put a context in front of the message of an error that comes from within.
+    """Prefix `context` to the message of any `MongoError` raised in the block.
 
-    Errors of the codes `but` stay as they are.
+    Errors whose code is in `but` pass through unchanged.
     """
     try:
         yield
@@ -96,16 +96,15 @@ def error_context(context: str, *, but: Container[int] = ()) -> Iterator[None]:
 
 
 def without_frames(error: E) -> E:
-    """Return an error that is kept or dealt with; it refers to no frames any more.
+    """Clear the tracebacks of a stored or handled error and of its causes, and return it.
 
-    A frame that has an error in a variable and the error's traceback, which refers to that frame,
-    keep each other in memory, and with them a whole message often, until the garbage collector
-    comes. The errors that this one arose from are seen to as well.
+    A frame that holds the error in a variable forms a reference cycle with the error's traceback.
+    The cycle often keeps a whole message in memory until the garbage collector runs.
     """
     chain: list[BaseException] = [error]
-    for one in chain:  # it grows meanwhile
-        one.__traceback__ = None
-        for earlier in (one.__cause__, one.__context__):
-            if earlier is not None and not any(earlier is known for known in chain):
-                chain.append(earlier)
+    for current in chain:  # the list grows during iteration
+        current.__traceback__ = None
+        for cause in (current.__cause__, current.__context__):
+            if cause is not None and not any(cause is known for known in chain):
+                chain.append(cause)
     return error

@@ -1,9 +1,9 @@
-"""The exact BSON codec: loses nothing, never recurses, validates all.
+"""A lossless, non-recursive, fully validating BSON codec.
 
-It reads every type of the specification, deprecated ones included, and refuses what a careful
-server refuses: wrong lengths, missing terminators, invalid UTF-8, unknown types, booleans other
-than 0 and 1, an inner length of the old binary type that disagrees. Array keys are not looked at.
-One depth counter holds over objects, arrays and scopes of code.
+It reads every type in the specification, including the deprecated ones. It rejects wrong lengths,
+missing terminators, invalid UTF-8, unknown types, booleans other than 0 and 1, and an inconsistent
+inner length in the old binary subtype. Array keys are not checked. Objects, arrays and code scopes
+all count toward the same depth limit.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 
 NESTED_LEVEL_BYTES_MIN: Final = 7
-"""Fewest bytes that one level of nesting costs: type, empty name, length, terminator."""
+"""The minimum size of one nesting level: type, empty name, length and terminator."""
 
 _int32: Final = struct.Struct("<i")
 _int64: Final = struct.Struct("<q")
@@ -53,18 +53,20 @@ _OPTION_FLAGS: Final = {
 _KNOWN_OPTIONS: Final = re.compile("i?l?m?s?u?x?")
 
 
-def _bad(what: str, name: str | None = None) -> MongoError:
+def _invalid_bson(problem: str, name: str | None = None) -> MongoError:
     where = "" if name is None else f" in element with field name '{name}'"
-    return MongoError(ErrorCode.INVALID_BSON, f"{what}{where} in object with unknown _id")
+    return MongoError(ErrorCode.INVALID_BSON, f"{problem}{where} in object with unknown _id")
 
 
 def _too_deep(limit: int) -> MongoError:
-    below = limit - 1  # MongoDB counts the levels below the document
-    return MongoError(ErrorCode.OVERFLOW, f"BSONObj exceeds maximum nested object depth: {below}")
+    nested_levels = limit - 1  # MongoDB's message does not count the top-level document
+    return MongoError(
+        ErrorCode.OVERFLOW, f"BSONObj exceeds maximum nested object depth: {nested_levels}"
+    )
 
 
 def regex_options(value: Regex[Any] | RawRegex) -> tuple[str, str]:
-    """Return pattern and option letters of either kind of regular expression."""
+    """Return the pattern and the option letters of a `Regex` or a `RawRegex`."""
     if type(value) is RawRegex:
         return value.pattern, value.options
     flags = value.flags  # type: ignore[union-attr]
@@ -74,7 +76,7 @@ def regex_options(value: Regex[Any] | RawRegex) -> tuple[str, str]:
 
 
 def make_regex(pattern: str, options: str) -> Regex[str] | RawRegex:
-    """Return `bson.Regex` where it can say the options exactly, else `RawRegex`."""
+    """Return a `bson.Regex` if it can represent the options exactly, otherwise a `RawRegex`."""
     if _KNOWN_OPTIONS.fullmatch(options) is None:
         return RawRegex(pattern, options)
     flags = 0
@@ -83,30 +85,30 @@ def make_regex(pattern: str, options: str) -> Regex[str] | RawRegex:
     return Regex(pattern, flags)
 
 
-# Reading single parts. `end` is where the enclosing document's terminator stands.
+# Readers for single values. `end` is the offset of the enclosing document's terminator.
 
 
 def _text(raw: bytes, start: int, end: int, name: str | None) -> str:
     try:
         return raw[start:end].decode()
     except UnicodeDecodeError:
-        raise _bad("Invalid UTF-8 string", name) from None
+        raise _invalid_bson("Invalid UTF-8 string", name) from None
 
 
 def _read_cstring(raw: bytes, start: int, end: int, name: str | None) -> tuple[str, int]:
     stop = raw.find(b"\0", start, end)
     if stop < 0:
-        raise _bad("incorrect BSON length", name)
+        raise _invalid_bson("incorrect BSON length", name)
     return _text(raw, start, stop, name), stop + 1
 
 
-def _read_length(raw: bytes, start: int, end: int, name: str, least: int) -> int:
-    """Read an int32 length at `start`; check the `least` allowed and that the header fits."""
+def _read_length(raw: bytes, start: int, end: int, name: str, minimum: int) -> int:
+    """Read an int32 length at `start`, checking that it is in bounds and at least `minimum`."""
     if start + 4 > end:
-        raise _bad("incorrect BSON length", name)
+        raise _invalid_bson("incorrect BSON length", name)
     length: int = _int32.unpack_from(raw, start)[0]
-    if length < least:
-        raise _bad("invalid length", name)
+    if length < minimum:
+        raise _invalid_bson("invalid length", name)
     return length
 
 
@@ -114,9 +116,9 @@ def _read_string(raw: bytes, start: int, end: int, name: str) -> tuple[str, int]
     length = _read_length(raw, start, end, name, 1)
     stop = start + 4 + length
     if stop > end:
-        raise _bad("incorrect BSON length", name)
+        raise _invalid_bson("incorrect BSON length", name)
     if raw[stop - 1]:
-        raise _bad("Not null terminated string", name)
+        raise _invalid_bson("Not null terminated string", name)
     return _text(raw, start + 4, stop - 1, name), stop
 
 
@@ -124,12 +126,12 @@ def _read_binary(raw: bytes, start: int, end: int, name: str) -> tuple[bytes, in
     length = _read_length(raw, start, end, name, 0)
     stop = start + 5 + length
     if stop > end:
-        raise _bad("incorrect BSON length", name)
+        raise _invalid_bson("incorrect BSON length", name)
     subtype = raw[start + 4]
     begin = start + 5
     if subtype == 2:
         if length < 4 or _int32.unpack_from(raw, begin)[0] != length - 4:
-            raise _bad("invalid length of the old binary type", name)
+            raise _invalid_bson("invalid length of the old binary type", name)
         begin += 4
     data = raw[begin:stop]
     return (Binary(data, subtype) if subtype else data), stop
@@ -144,7 +146,7 @@ def _read_regex(raw: bytes, start: int, end: int, name: str) -> tuple[Any, int]:
 def _read_db_pointer(raw: bytes, start: int, end: int, name: str) -> tuple[DBPointer, int]:
     namespace, start = _read_string(raw, start, end, name)
     if start + 12 > end:
-        raise _bad("incorrect BSON length", name)
+        raise _invalid_bson("incorrect BSON length", name)
     return DBPointer(namespace, ObjectId(raw[start : start + 12])), start + 12
 
 
@@ -160,7 +162,7 @@ def _read_symbol(raw: bytes, start: int, end: int, name: str) -> tuple[Symbol, i
 
 def _read_bool(raw: bytes) -> bool:
     if raw[0] > 1:
-        raise _bad(f"Invalid bool value {raw[0]}")
+        raise _invalid_bson(f"Invalid bool value {raw[0]}")
     return raw[0] == 1
 
 
@@ -178,7 +180,7 @@ _FIXED: Final[dict[int, tuple[int, Callable[[bytes], Any]]]] = {
     0x7F: (0, lambda _: MaxKey()),
     0xFF: (0, lambda _: MinKey()),
 }
-"""Types of fixed size by type byte: bytes, and how the value is made of them."""
+"""The size and the decoder of each fixed-size type, by type byte."""
 
 _VARIABLE: Final[dict[int, Callable[[bytes, int, int, str], tuple[Any, int]]]] = {
     0x02: _read_string,
@@ -188,11 +190,11 @@ _VARIABLE: Final[dict[int, Callable[[bytes, int, int, str], tuple[Any, int]]]] =
     0x0D: _read_code,
     0x0E: _read_symbol,
 }
-"""Types that say their own size: how to read one at an offset, giving the offset after it."""
+"""The readers of variable-size types. Each returns the value and the offset after it."""
 
 
-class _Open(NamedTuple):
-    """A document being read: where values go, where its terminator stands."""
+class _DecodeFrame(NamedTuple):
+    """A document being decoded: the function that adds a value, and the terminator's offset."""
 
     add: Callable[[str, Any], None]
     end: int
@@ -205,31 +207,30 @@ def _array_adder(values: list[Any]) -> Callable[[str, Any], None]:
 def _open_document(raw: bytes, start: int, end: int, name: str | None) -> int:
     """Check the header of the document at `start`, which must end by `end`; return its size."""
     if start + 4 > end:
-        raise _bad("incorrect BSON length", name)
+        raise _invalid_bson("incorrect BSON length", name)
     size: int = _int32.unpack_from(raw, start)[0]
     if size < 5 or start + size > end:
-        raise _bad("invalid BSON object size", name)
+        raise _invalid_bson("invalid BSON object size", name)
     if raw[start + size - 1]:
-        raise _bad("missing terminator of the object", name)
+        raise _invalid_bson("missing terminator of the object", name)
     return size
 
 
 def decode(raw: bytes, depth_max: int) -> Document:
-    """Decode one document of at most `depth_max` levels, itself counted.
+    """Decode one document of at most `depth_max` levels, including the top level.
 
     Raises:
         MongoError: InvalidBSON (22) for malformed bytes, Overflow (15) for deeper nesting.
-
     """
     if _open_document(raw, 0, len(raw), None) != len(raw):
-        raise _bad("invalid BSON object size")
+        raise _invalid_bson("invalid BSON object size")
     root: Document = {}
-    stack = [_Open(root.__setitem__, len(raw) - 1)]
+    stack = [_DecodeFrame(root.__setitem__, len(raw) - 1)]
     position = 4
     while True:
         add, end = stack[-1]
         if position >= end:
-            # Values are kept within `end`, so this is the terminator checked on opening.
+            # No value extends past `end`, so this is the terminator that was checked on opening.
             stack.pop()
             if not stack:
                 return root
@@ -240,7 +241,7 @@ def decode(raw: bytes, depth_max: int) -> Document:
         if kind in _FIXED:
             size, make = _FIXED[kind]
             if position + size > end:
-                raise _bad("incorrect BSON length", name)
+                raise _invalid_bson("incorrect BSON length", name)
             add(name, make(raw[position : position + size]))
             position += size
         elif kind in _VARIABLE:
@@ -255,35 +256,35 @@ def decode(raw: bytes, depth_max: int) -> Document:
 
 def _enter(
     raw: bytes, kind: int, start: int, end: int, name: str, add: Callable[[str, Any], None]
-) -> tuple[_Open, int]:
+) -> tuple[_DecodeFrame, int]:
     """Open the object, array or scope at `start`; return it and the offset of its elements."""
     if kind == _CODE_WITH_SCOPE:
         total = _read_length(raw, start, end, name, 14)
         text, start = _read_string(raw, start + 4, end, name)
         size = _open_document(raw, start, end, name)
         if 4 + 4 + len(text.encode()) + 1 + size != total:
-            raise _bad("incorrect BSON length of code with scope", name)
+            raise _invalid_bson("incorrect BSON length of code with scope", name)
         scope: Document = {}
         add(name, Code(text, scope))
-        return _Open(scope.__setitem__, start + size - 1), start + 4
+        return _DecodeFrame(scope.__setitem__, start + size - 1), start + 4
     if kind == _OBJECT:
         size = _open_document(raw, start, end, name)
         fields: Document = {}
         add(name, fields)
-        return _Open(fields.__setitem__, start + size - 1), start + 4
+        return _DecodeFrame(fields.__setitem__, start + size - 1), start + 4
     if kind == _ARRAY:
         size = _open_document(raw, start, end, name)
         values: list[Any] = []
         add(name, values)
-        return _Open(_array_adder(values), start + size - 1), start + 4
-    raise _bad(f"Unrecognized BSON type {kind}", name)
+        return _DecodeFrame(_array_adder(values), start + size - 1), start + 4
+    raise _invalid_bson(f"Unrecognized BSON type {kind}", name)
 
 
-# Walking without decoding
+# Traversal without decoding
 
 
 def _skip(raw: bytes, kind: int, start: int, end: int) -> int:
-    """Return the offset after the value at `start`, lengths checked, content not."""
+    """Return the offset after the value at `start`. Checks lengths but not content."""
     fixed = _FIXED.get(kind)
     if fixed is not None:
         stop = start + fixed[0]
@@ -293,7 +294,7 @@ def _skip(raw: bytes, kind: int, start: int, end: int) -> int:
     else:
         stop = start + _variable_size(raw, kind, start, end)
     if stop < start or stop > end:
-        raise _bad("incorrect BSON length")
+        raise _invalid_bson("incorrect BSON length")
     return stop
 
 
@@ -307,20 +308,19 @@ def _variable_size(raw: bytes, kind: int, start: int, end: int) -> int:
         return 16 + length
     if kind in _NESTED and length >= 5:
         return length
-    raise _bad(f"Unrecognized BSON type {kind}")
+    raise _invalid_bson(f"Unrecognized BSON type {kind}")
 
 
 def iterate(raw: bytes) -> Iterator[tuple[str, int, int, int]]:
-    """Yield name, type byte, start and end offset of the value of each top-level element.
+    """Yield the name, type byte, and value start and end offsets of each top-level element.
 
-    Values are not decoded and inner documents are not looked into.
+    Values are not decoded, and nested documents are not inspected.
 
     Raises:
-        MongoError: InvalidBSON (22) when the elements do not fill the document exactly.
-
+        MongoError: InvalidBSON (22) if the elements do not fill the document exactly.
     """
     if _open_document(raw, 0, len(raw), None) != len(raw):
-        raise _bad("invalid BSON object size")
+        raise _invalid_bson("invalid BSON object size")
     position, end = 4, len(raw) - 1
     while position < end:
         kind = raw[position]
@@ -334,17 +334,17 @@ _LEAVES: Final = re.compile(
     rb"(?s:(?:[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
     rb"|\x08[^\0]*+\0.|[\x06\x0a\x7f\xff][^\0]*+\0|\x13[^\0]*+\0.{16})++)"
 )
-"""A run of elements of fixed size: one step of the regex engine instead of one of Python's."""
+"""Matches a run of fixed-size elements, which is much faster than a Python loop over them."""
 
 
 def check_depth(raw: bytes, limit: int) -> None:
-    """Refuse a document of more than `limit` levels, itself counted; nearly free for flat ones.
+    """Reject a document with more than `limit` levels, including the top level.
 
-    Bytes after the first malformed element are not looked at: decoding meets that one first.
+    The check is nearly free for flat documents. It ignores the bytes after the first malformed
+    element, because decoding fails at that element anyway.
 
     Raises:
         MongoError: Overflow (15).
-
     """
     if len(raw) <= NESTED_LEVEL_BYTES_MIN * limit:
         return
@@ -352,7 +352,8 @@ def check_depth(raw: bytes, limit: int) -> None:
         return
     ends: list[int] = []
     position, end = 4, len(raw) - 1
-    room = NESTED_LEVEL_BYTES_MIN * (limit - 1)  # a document of this size cannot go too deep
+    # A nested document up to this size cannot exceed the limit.
+    safe_size = NESTED_LEVEL_BYTES_MIN * (limit - 1)
     find, size_at, match_leaves = raw.find, _int32.unpack_from, _LEAVES.match
     while True:
         leaves = match_leaves(raw, position, end)
@@ -362,21 +363,21 @@ def check_depth(raw: bytes, limit: int) -> None:
             if not ends:
                 return
             position, end = end + 1, ends.pop()
-            room += NESTED_LEVEL_BYTES_MIN
+            safe_size += NESTED_LEVEL_BYTES_MIN
         kind = raw[position]
         start = find(b"\0", position, end) + 1
         if not start:
-            raise _bad("incorrect BSON length")
+            raise _invalid_bson("incorrect BSON length")
         if kind not in _NESTED:
             position = _skip(raw, kind, start, end)
             continue
-        if start + 4 <= end and 0 < (size := size_at(raw, start)[0]) <= room:
+        if start + 4 <= end and 0 < (size := size_at(raw, start)[0]) <= safe_size:
             position = start + size
             continue
-        if room <= 0:
+        if safe_size <= 0:
             raise _too_deep(limit)
         ends.append(end)
-        room -= NESTED_LEVEL_BYTES_MIN
+        safe_size -= NESTED_LEVEL_BYTES_MIN
         position, end = start + 4, _skip(raw, kind, start, end) - 1
         if kind == _CODE_WITH_SCOPE:
             position = _skip(raw, _STRING, position, end) + 4
@@ -385,10 +386,10 @@ def check_depth(raw: bytes, limit: int) -> None:
 # Writing
 
 
-def _cstring(text: str, what: str) -> bytes:
+def _cstring(text: str, description: str) -> bytes:
     raw = _utf8(text)
     if b"\0" in raw:
-        raise MongoError(ErrorCode.INVALID_BSON, f"{what} must not contain a null byte")
+        raise MongoError(ErrorCode.INVALID_BSON, f"{description} must not contain a null byte")
     return raw + b"\0"
 
 
@@ -452,8 +453,8 @@ _ENCODERS: Final[dict[type, Callable[[Any], tuple[int, bytes]]]] = {
 }
 
 
-class _Unclosed(NamedTuple):
-    """A document being written: its start, what remains, where a code with scope began or -1."""
+class _EncodeFrame(NamedTuple):
+    """A document being encoded: its offset, remaining fields, and code-with-scope offset or -1."""
 
     start: int
     fields: Iterator[tuple[str, Any]]
@@ -465,15 +466,14 @@ def _numbered(values: Iterable[Any]) -> Iterator[tuple[str, Any]]:
 
 
 def encode(doc: Mapping[str, Any], depth_max: int) -> bytes:
-    """Encode a document of at most `depth_max` levels, itself counted.
+    """Encode a document of at most `depth_max` levels, including the top level.
 
     Raises:
         MongoError: InvalidBSON (22) for a NUL in a name or a lone surrogate, Overflow (15) for
             deeper nesting or an integer beyond 64 bits.
-
     """
     out = bytearray(4)
-    stack = [_Unclosed(0, iter(doc.items()), -1)]
+    stack = [_EncodeFrame(0, iter(doc.items()), -1)]
     while stack:
         start, fields, code = stack[-1]
         for name, value in fields:
@@ -493,8 +493,8 @@ def encode(doc: Mapping[str, Any], depth_max: int) -> bytes:
     return bytes(out)
 
 
-def _write(out: bytearray, name: str, value: Any) -> _Unclosed | None:
-    """Append one element; a nested document is only opened, and returned."""
+def _write(out: bytearray, name: str, value: Any) -> _EncodeFrame | None:
+    """Append one element. For a nested document, write only the header and return its frame."""
     assert type(name) is str, f"a field name of type {type(name).__name__}"
     encoder = _ENCODERS.get(type(value))
     if encoder is not None:
@@ -508,20 +508,20 @@ def _write(out: bytearray, name: str, value: Any) -> _Unclosed | None:
             return None
         code = len(out)
         out += b"\0\0\0\0" + _string(str(value))
-        return _Unclosed(len(out), iter(value.scope.items()), code)
+        return _EncodeFrame(len(out), iter(value.scope.items()), code)
     if isinstance(value, Mapping):
         out += b"%c%b" % (_OBJECT, _cstring(name, "field name"))
-        return _Unclosed(len(out), iter(value.items()), -1)
+        return _EncodeFrame(len(out), iter(value.items()), -1)
     assert isinstance(value, list | tuple), f"a value of type {type(value).__name__}"
     out += b"%c%b" % (_ARRAY, _cstring(name, "field name"))
-    return _Unclosed(len(out), _numbered(value), -1)
+    return _EncodeFrame(len(out), _numbered(value), -1)
 
 
-# What Extended JSON cannot say
+# Values that Extended JSON cannot represent exactly
 
 
-def holds_unplain(raw: bytes) -> bool:
-    """Tell whether a valid document holds NaN, infinity or a field name that begins with `$`."""
+def has_non_plain_values(raw: bytes) -> bool:
+    """Return whether a valid document contains NaN, infinity or a name that begins with `$`."""
     ends = [len(raw) - 1]
     position = 4
     while ends:

@@ -1,21 +1,21 @@
-"""Documents as JSON text: readable lines that give the same BSON bytes back.
+"""The on-disk form of documents: lines of Extended JSON that restore the exact BSON bytes.
 
-A stored document is one JSON value. Int32, finite double (always with a point or an exponent),
-string, bool, null, object and array are plain JSON; the rest takes Extended JSON v2:
+A stored document is one JSON value. Int32, finite double (always with a decimal point or an
+exponent), string, bool, null, object and array are plain JSON. Other types use Extended JSON v2:
 
     {"$oid": hex}  {"$numberLong": text}  {"$numberDecimal": text}  {"$timestamp": {"t", "i"}}
     {"$date": "2026-01-31T23:59:59.999Z"}, outside 1970 to 9999 {"$date": {"$numberLong": text}}
     {"$binary": {"base64", "subType"}}  {"$regularExpression": {"pattern", "options"}}
     {"$code": text}, with scope {"$code": text, "$scope": object}  {"$minKey": 1}  {"$maxKey": 1}
 
-A plain integer beyond 32 bits reads as a long. What this cannot say bit for bit takes the exact
-form, a rendering for people beside the BSON itself:
+A plain integer beyond 32 bits is read as a long. A document that this plain form cannot represent
+bit for bit uses the exact form, which stores the BSON next to a human-readable rendering:
 
     {"$psdbExact": base64 of the BSON, "readable": object}
 
-These are documents with field names that begin with `$`, repeated names, array keys that do not
-count up, NaN or infinity, deprecated types, regex options out of order, non-canonical decimals. As
-every document with such a name takes the exact form, no user's document looks like one.
+The exact form is needed for field names that begin with `$`, duplicate names, non-sequential array
+keys, NaN and infinity, deprecated types, unsorted regex options and non-canonical decimals. Because
+every document with a `$` name uses it, no user document can be mistaken for the exact form.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ from psdb_base.exact_codec import make_regex, regex_options
 from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 
 EXACT: Final = "$psdbExact"
-"""First field of the exact form."""
+"""The first field of the exact form."""
 BETWEEN_LINES: Final = b",\n,"
-"""JSON has no newline of its own, so one between documents tells where to cut."""
+"""The separator in `joined_lines`. Compact JSON has no raw newlines, so it is unambiguous."""
 
 _ISO_END_MS: Final = 253_402_300_800_000
 """The first millisecond of the year 10000."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_EPOCH_NAIVE: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- spells "Z" cheaper than "+00:00"
+_EPOCH_NAIVE: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- appending "Z" is cheaper
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _OPTIONS: Final = (
     orjson.OPT_PASSTHROUGH_SUBCLASS
@@ -77,18 +77,18 @@ def _base64(data: bytes) -> str:
     return b2a_base64(data, newline=False).decode()
 
 
-def _say_binary(value: bytes) -> Any:
+def _encode_binary(value: bytes) -> Any:
     subtype = getattr(value, "subtype", 0)
     return {"$binary": {"base64": _base64(value), "subType": f"{subtype:02x}"}}
 
 
-def _say_code(value: Code) -> Any:
+def _encode_code(value: Code) -> Any:
     if value.scope is None:
         return {"$code": str(value)}
     return {"$code": str(value), "$scope": value.scope}
 
 
-def _say_date(value: DatetimeMS) -> Any:
+def _encode_date(value: DatetimeMS) -> Any:
     ms = int(value)
     if 0 <= ms < _ISO_END_MS:
         iso = (_EPOCH_NAIVE + timedelta(0, 0, 0, ms)).isoformat(timespec="milliseconds")
@@ -96,39 +96,39 @@ def _say_date(value: DatetimeMS) -> Any:
     return {"$date": {"$numberLong": str(ms)}}
 
 
-def _say_decimal(value: Decimal128) -> Any:
+def _encode_decimal(value: Decimal128) -> Any:
     parts = decimal_bits.parts(value)
     if not parts.canonical:
-        raise TypeError("the bits of this decimal have no text")
+        raise TypeError("a non-canonical decimal has no exact text form")
     return {"$numberDecimal": decimal_bits.text(parts)}
 
 
-def _say_regex(value: Regex[Any] | RawRegex) -> Any:
+def _encode_regex(value: Regex[Any] | RawRegex) -> Any:
     pattern, options = regex_options(value)
     return {"$regularExpression": {"pattern": pattern, "options": options}}
 
 
-_SAY: Final[dict[type, Callable[[Any], Any]]] = {
-    Binary: _say_binary,
-    bytes: _say_binary,
-    Code: _say_code,
-    DatetimeMS: _say_date,
-    Decimal128: _say_decimal,
+_ENCODERS: Final[dict[type, Callable[[Any], Any]]] = {
+    Binary: _encode_binary,
+    bytes: _encode_binary,
+    Code: _encode_code,
+    DatetimeMS: _encode_date,
+    Decimal128: _encode_decimal,
     Int64: lambda value: _Fragment(b'{"$numberLong":"%d"}' % value),
     MaxKey: lambda _: {"$maxKey": 1},
     MinKey: lambda _: {"$minKey": 1},
     ObjectId: lambda value: _Fragment('{"$oid":"' + value.binary.hex() + '"}'),
-    Regex: _say_regex,
+    Regex: _encode_regex,
     Timestamp: lambda value: {"$timestamp": {"t": value.time, "i": value.inc}},
 }
-"""How to write each type that JSON lacks; only what every reader of the line knows."""
+"""Encoders for the non-JSON types, limited to those that every reader of the format supports."""
 
 
 def _hook(value: Any) -> Any:
-    return _SAY[type(value)](value)
+    return _ENCODERS[type(value)](value)
 
 
-def _say_float(value: float) -> Any:
+def _render_float(value: float) -> Any:
     if math.isfinite(value):
         return value
     if math.isnan(value):
@@ -136,85 +136,85 @@ def _say_float(value: float) -> Any:
     return {"$numberDouble": "Infinity" if value > 0 else "-Infinity"}
 
 
-def _say_lossy_decimal(value: Decimal128) -> Any:
+def _render_decimal(value: Decimal128) -> Any:
     return {"$numberDecimal": decimal_bits.text(decimal_bits.parts(value))}
 
 
-def _rendered(fields: Mapping[str, Any]) -> dict[str, Any]:
+def _render_object(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        name: value if (render := _RENDER.get(type(value))) is None else render(value)
+        name: value if (render := _RENDERERS.get(type(value))) is None else render(value)
         for name, value in fields.items()
     }
 
 
-def _rendered_array(values: list[Any]) -> list[Any]:
+def _render_array(values: list[Any]) -> list[Any]:
     return [
-        value if (render := _RENDER.get(type(value))) is None else render(value) for value in values
+        value if (render := _RENDERERS.get(type(value))) is None else render(value)
+        for value in values
     ]
 
 
-_RENDER: Final[dict[type, Callable[[Any], Any]]] = {
-    **_SAY,
-    Code: lambda value: _rendered(_say_code(value)),
+_RENDERERS: Final[dict[type, Callable[[Any], Any]]] = {
+    **_ENCODERS,
+    Code: lambda value: _render_object(_encode_code(value)),
     DBPointer: lambda value: {
         "$dbPointer": {"$ref": value.namespace, "$id": {"$oid": str(value.id)}}
     },
-    Decimal128: _say_lossy_decimal,
-    dict: _rendered,
-    float: _say_float,
-    list: _rendered_array,
-    RawRegex: _say_regex,
+    Decimal128: _render_decimal,
+    dict: _render_object,
+    float: _render_float,
+    list: _render_array,
+    RawRegex: _encode_regex,
     Symbol: lambda value: {"$symbol": value.name},
     Undefined: lambda _: {"$undefined": True},
 }
-"""How to render any value for people, types that a plain line never holds included."""
+"""Encoders for the human-readable rendering, including types that the plain form excludes."""
 
 
 def document_line(raw: bytes, doc: Document) -> bytes:
-    """Write a stored document as one JSON value that gives exactly its bytes back.
+    """Serialize a document as one JSON value from which its exact bytes can be restored.
 
     Args:
-        raw: The document's BSON, valid.
-        doc: What it decodes to.
+        raw: The document as valid BSON.
+        doc: The decoded document.
 
     Returns:
-        The plain form or the exact form (see the module), without a newline.
-
+        The plain or the exact form (see the module docstring), without a newline.
     """
     if bson_codec.is_plain(raw, doc):
         try:
-            # orjson's result sits in a buffer of some KiB; lines are kept, so take a fitting copy.
+            # orjson over-allocates by a few KiB. Lines stay in memory, so copy to the exact size.
             return b"%b" % orjson.dumps(doc, _hook, _OPTIONS)
         except orjson.JSONEncodeError:
-            pass  # a decimal that text cannot say
+            pass  # a non-canonical decimal
     exact = {EXACT: _base64(raw)}
     try:
-        return orjson.dumps({**exact, "readable": _rendered(doc)}, _hook, _OPTIONS)
+        return orjson.dumps({**exact, "readable": _render_object(doc)}, _hook, _OPTIONS)
     except orjson.JSONEncodeError:
-        return orjson.dumps(exact)  # scopes within scopes, deeper than orjson goes
+        return orjson.dumps(exact)  # nested code scopes exceed orjson's depth limit
 
 
 def simple_line(raw: bytes, doc: Document) -> bytes | None:
-    """Write what `bson_codec.decode_exactly` gave; None unless it is plain."""
+    """Serialize a result of `bson_codec.decode_exactly`; return None if it is not plain."""
     try:
         line = b"%b" % orjson.dumps(doc, _hook, _OPTIONS)
     except orjson.JSONEncodeError:
         return None
-    # orjson makes null of NaN and infinity too.
+    # orjson also writes NaN and infinity as null.
     return line if line.find(b"null") < 0 or bson_codec.is_plain(raw, doc) else None
 
 
 def joined_lines(docs: list[Document]) -> bytes:
-    """Write plain documents, or their parsed JSON, with `BETWEEN_LINES`."""
-    apart: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
-    apart[::2] = docs
-    return orjson.dumps(apart, _hook, _OPTIONS)[1:-1]
+    """Serialize plain documents, or their parsed JSON, separated by `BETWEEN_LINES`."""
+    separated: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
+    separated[::2] = docs
+    return orjson.dumps(separated, _hook, _OPTIONS)[1:-1]
 
 
 def plain_lines(
     raws: list[bytes], joined: bytes, depth_max: int, decoded: list[Document] | None = None
 ) -> tuple[list[Document], list[bytes]] | None:
-    """Check, decode and write many documents as `document_line` does; None unless all are plain."""
+    """Validate, decode and serialize a batch of documents; return None unless all are plain."""
     docs = bson_codec.decode_many(raws, joined, depth_max, decoded)
     if docs is None:
         return None
@@ -223,7 +223,7 @@ def plain_lines(
     except orjson.JSONEncodeError:
         return None
     lines = text.split(BETWEEN_LINES) if docs else []
-    if b"null" in text:  # which is what orjson makes of NaN and infinity too
+    if b"null" in text:  # orjson also writes NaN and infinity as null
         for raw, doc, line in zip(raws, docs, lines, strict=True):
             if b"null" in line and not bson_codec.is_plain(raw, doc):
                 return None
@@ -233,7 +233,7 @@ def plain_lines(
 # Reading
 
 
-def _bad(form: str) -> MongoError:
+def _malformed_value(form: str) -> MongoError:
     return MongoError(ErrorCode.FAILED_TO_PARSE, f"bad Extended JSON value for {form}")
 
 
@@ -243,20 +243,20 @@ def _text(value: Any) -> str:
     return value
 
 
-def _integer(value: Any, least: int, below: int) -> int:
-    """Read an integer that JSON holds as text."""
+def _integer(value: Any, minimum: int, end: int) -> int:
+    """Parse an integer string in the range `minimum <= n < end`."""
     if _INTEGER.fullmatch(_text(value)) is None:
         raise ValueError("not an integer")
     number = int(value)
-    if not least <= number < below:
+    if not minimum <= number < end:
         raise ValueError("out of range")
     return number
 
 
 def _members(value: Any, *names: str) -> list[Any]:
-    """Return the members of an object that has exactly these."""
+    """Return the values of an object that must have exactly the given member names."""
     if len(value) != len(names):
-        raise ValueError("other members than these")
+        raise ValueError("unexpected members")
     return [value[name] for name in names]
 
 
@@ -279,7 +279,7 @@ def _read_code(fields: dict[str, Any]) -> Any:
         return _read_fields(fields)
     text, scope = _members(fields, "$code", "$scope")
     if type(scope) is not dict:
-        raise TypeError("a scope that is no object")
+        raise TypeError("the scope is not an object")
     return Code(_text(text), _read_fields(scope))
 
 
@@ -321,19 +321,19 @@ def _read_uuid(fields: dict[str, Any]) -> Binary:
     return Binary(bytes.fromhex(text.replace("-", "")), 4)
 
 
-def _read_one(fields: dict[str, Any], name: str) -> bool:
+def _require_one(fields: dict[str, Any], name: str) -> bool:
     if type(fields[name]) is not int or fields[name] != 1:
         raise ValueError("not 1")
     return True
 
 
-_READ: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
+_READERS: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
     "$binary": _read_binary,
     "$code": _read_code,
     "$date": _read_date,
     "$dbPointer": _read_db_pointer,
-    "$maxKey": lambda fields: _read_one(fields, "$maxKey") and MaxKey(),
-    "$minKey": lambda fields: _read_one(fields, "$minKey") and MinKey(),
+    "$maxKey": lambda fields: _require_one(fields, "$maxKey") and MaxKey(),
+    "$minKey": lambda fields: _require_one(fields, "$minKey") and MinKey(),
     "$numberDecimal": lambda fields: Decimal128(_text(fields["$numberDecimal"])),
     "$numberDouble": _read_double,
     "$numberInt": lambda fields: _integer(fields["$numberInt"], _INT32_MIN, _INT32_END),
@@ -346,7 +346,7 @@ _READ: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
     "$undefined": lambda _: UNDEFINED,
     "$uuid": _read_uuid,
 }
-"""How to read an object by its first field, when that is one of these."""
+"""Readers for Extended JSON type wrappers, by the name of the object's first field."""
 
 _TWO_FIELDS: Final = frozenset(("$binary", "$code", "$scope"))
 _MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, InvalidId)
@@ -357,16 +357,16 @@ def _read(value: Any) -> Any:
     """Read one value that is not of a plain type."""
     if type(value) is dict:
         for first in value:
-            reader = _READ.get(first)
+            reader = _READERS.get(first)
             if reader is None:
                 break
             if len(value) > 1 and first not in _TWO_FIELDS:
-                raise _bad(first)
+                raise _malformed_value(first)
             try:
                 return reader(value)
             except _MALFORMED:
-                raise _bad(first) from None
-        # As `_read_fields`, without its frame: documents nest to 200 levels.
+                raise _malformed_value(first) from None
+        # `_read_fields` is inlined to save a stack frame, because documents nest to 200 levels.
         return {name: item if type(item) in _PLAIN else _read(item) for name, item in value.items()}
     if type(value) is list:
         return [item if type(item) in _PLAIN else _read(item) for item in value]
@@ -382,13 +382,13 @@ def _read_fields(fields: dict[str, Any]) -> Document:
 
 
 def from_json(value: dict[str, Any]) -> Document:
-    """Read a document from parsed JSON: a plain line, an exact form, any Extended JSON v2.
+    """Build a document from parsed JSON: the plain form, the exact form or any Extended JSON v2.
 
-    Objects that begin with a `$`-name of no known form stay objects.
+    An object whose first field is an unknown `$` name remains an object.
 
     Raises:
-        MongoError: FailedToParse (9) for a malformed form, InvalidBSON (22) for bad exact bytes.
-
+        MongoError: FailedToParse (9) for a malformed type wrapper, InvalidBSON (22) for invalid
+            bytes in the exact form.
     """
     if EXACT in value:
         return bson_codec.decode(raw_from_line(value))
@@ -396,16 +396,15 @@ def from_json(value: dict[str, Any]) -> Document:
 
 
 def raw_from_line(value: dict[str, Any]) -> bytes:
-    """Return the BSON bytes that `document_line` was given, from its line parsed as JSON.
+    """Return the original BSON bytes of a parsed line that `document_line` wrote.
 
     Raises:
-        MongoError: FailedToParse (9) for a malformed form, InvalidBSON (22) or Overflow (15) for
-            what cannot be encoded.
-
+        MongoError: FailedToParse (9) for a malformed type wrapper, InvalidBSON (22) or Overflow
+            (15) for a value that cannot be encoded.
     """
     if EXACT in value:
         try:
             return a2b_base64(value[EXACT])
         except (TypeError, ValueError):
-            raise _bad(EXACT) from None
+            raise _malformed_value(EXACT) from None
     return bson_codec.encode(_read_fields(value))

@@ -1,6 +1,6 @@
-"""Every limit in one place, units last in the name.
+"""Size, count and time limits, and the MongoDB version that PSDB reports.
 
-Figures that clients see are MongoDB's documented ones ("MongoDB Limits and Thresholds").
+The limits that clients can observe are those of the "MongoDB Limits and Thresholds" page.
 """
 
 from typing import Final
@@ -11,13 +11,13 @@ DOCUMENT_INTERNAL_BYTES_MAX: Final = DOCUMENT_BYTES_MAX + 16 * 1024
 """Largest document in a reply or between members (a stored document plus its envelope)."""
 MESSAGE_BYTES_MAX: Final = 48_000_000
 MESSAGE_INTERNAL_BYTES_MAX: Final = MESSAGE_BYTES_MAX + 64 * 1024
-"""Largest message between nodes: a client's with what a router adds, or a reply."""
+"""Largest message between nodes: a client's message plus the router's fields, or a reply."""
 WRITE_BATCH_COUNT_MAX: Final = 100_000
 NESTING_STORED_MAX: Final = 181
-"""Levels of a document, itself counted: 180 below it."""
+"""Nesting levels of a stored document: the top level and 180 below it."""
 NESTING_MESSAGE_MAX: Final = 201
 NESTING_REPLY_MAX: Final = 221
-"""A reply may hold a document of as many levels as a message, below some of its own."""
+"""A reply can wrap a document of `NESTING_MESSAGE_MAX` levels in a few more levels."""
 NAMESPACE_BYTES_MAX: Final = 255
 DATABASE_NAME_BYTES_MAX: Final = 63
 INDEXES_PER_COLLECTION_MAX: Final = 64
@@ -31,13 +31,13 @@ SESSION_IDLE_MINUTES: Final = 30
 SESSIONS_MAX: Final = 1_000_000
 CONNECTIONS_MAX: Final = 65_536
 PRE_HELLO_MESSAGE_BYTES_MAX: Final = 64 * 1024
+"""Largest message from a connection before its first `hello`."""
 PRE_LOGIN_MESSAGE_BYTES_MAX: Final = 16 * 1024
-"""Where users log in, from whoever has not."""
-"""Before its first hello a connection may send no larger message than this."""
+"""Largest message from an unauthenticated connection when authentication is enabled."""
 YIELD_DOCUMENTS: Final = 256
-"""Long work gives the loop a turn after this many documents (drawn from the seed in simulation)."""
+"""Long work yields to the event loop after this many documents (seeded in simulation)."""
 YIELD_BYTES: Final = 1024 * 1024
-"""So does work that encodes documents, after this many bytes."""
+"""Work that encodes documents also yields after this many bytes."""
 
 WIRE_VERSION_MIN: Final = 0
 WIRE_VERSION_MAX: Final = 27

@@ -1,8 +1,8 @@
-"""Marks in a log: for some entries, how many bytes lie before them.
+"""A sparse index from log entry indexes to byte offsets.
 
-They are made one by one while documents come in, and outlive those. As objects of their own they
-would lie scattered among the documents' objects, and Python returns its memory to the system by
-whole megabytes in which nothing lives: so they are numbers in two arrays.
+Marks are added while documents are being written, and they outlive those documents. Individual
+objects would be scattered among the documents on the heap, and Python returns memory to the
+operating system only in completely free 1 MiB arenas. The marks are therefore stored in two arrays.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from bisect import bisect_right
 
 
 class Marks:
-    """Indexes of entries, ascending, and their offsets."""
+    """Log entry indexes in ascending order, each with the number of bytes that precede it."""
 
     __slots__ = ("indexes", "offsets")
 
@@ -20,20 +20,20 @@ class Marks:
         self.indexes, self.offsets = array("q"), array("q")
 
     def add(self, index: int, offset: int) -> None:
-        """Put one behind the last."""
+        """Append a mark."""
         self.indexes.append(index)
         self.offsets.append(offset)
 
     def count_to(self, index: int) -> int:
-        """Count those at or before an entry."""
+        """Count the marks at or before an entry."""
         return bisect_right(self.indexes, index)
 
     def drop_above(self, index: int) -> None:
-        """Forget those behind an entry."""
+        """Remove the marks after an entry."""
         count = self.count_to(index)
         del self.indexes[count:], self.offsets[count:]
 
     def begin_with(self, index: int, offset: int) -> None:
-        """Put one in the place of all at or before its entry."""
+        """Replace all marks at or before an entry with one mark for that entry."""
         count = self.count_to(index)
         self.indexes[:count], self.offsets[:count] = array("q", [index]), array("q", [offset])

@@ -1,4 +1,4 @@
-"""Names of databases and collections: what is legal ("MongoDB Limits and Thresholds")."""
+"""Validation of database and collection names, as in "MongoDB Limits and Thresholds"."""
 
 from __future__ import annotations
 
@@ -7,35 +7,35 @@ from typing import Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX
 
-_KNOWN_GOOD: Final[dict[str, None]] = {}
-"""Database names that were found legal; every command names one."""
-_KNOWN_GOOD_MAX: Final = 1024
-_BAD_IN_DATABASE: Final = frozenset('/\\. "$\x00')
+_VALID_NAMES: Final[dict[str, None]] = {}
+"""A cache of valid database names, because every command needs one checked."""
+_VALID_NAMES_MAX: Final = 1024
+_FORBIDDEN_IN_DATABASE_NAME: Final = frozenset('/\\. "$\x00')
 
 
 def check_database_name(name: str) -> None:
-    """Raise 73 InvalidNamespace for a name that no database may have."""
-    if name in _KNOWN_GOOD:
+    """Raise InvalidNamespace (73) if the database name is invalid."""
+    if name in _VALID_NAMES:
         return
     if not is_database_name(name):
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid database name: '{name[:100]}'")
-    if len(_KNOWN_GOOD) < _KNOWN_GOOD_MAX:
-        _KNOWN_GOOD[name] = None
+    if len(_VALID_NAMES) < _VALID_NAMES_MAX:
+        _VALID_NAMES[name] = None
 
 
 def is_database_name(name: str) -> bool:
-    """Tell whether a database may have a name."""
+    """Return whether a string is a valid database name."""
     if name == "$external":
         return True
     size = len(name.encode("utf-8", "surrogatepass"))
-    return 0 < size <= DATABASE_NAME_BYTES_MAX and not _BAD_IN_DATABASE & set(name)
+    return 0 < size <= DATABASE_NAME_BYTES_MAX and not _FORBIDDEN_IN_DATABASE_NAME & set(name)
 
 
 def check_new_namespace(db: str, name: str) -> None:
-    """Raise 73 for names that no new collection and its database may have.
+    """Raise InvalidNamespace (73) if the names are invalid for a new collection.
 
-    Whatever enters a name into the catalog asks this; which of the `system.` collections a
-    client may create is a question of its own.
+    Every operation that adds a name to the catalog calls this. Which `system.` collections a client
+    may create is checked separately.
     """
     check_database_name(db)
     if not name:

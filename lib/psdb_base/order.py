@@ -1,15 +1,15 @@
-"""The total order of BSON values: comparison, order-preserving byte keys, identity.
+"""The total order of BSON values: comparison and order-preserving (memcomparable) byte keys.
 
-Types rank as MongoDB ranks them: minKey, undefined and `MISSING`, null, numbers, string and symbol,
+Types are ranked as in MongoDB: minKey, undefined and `MISSING`, null, numbers, string and symbol,
 object, array, binData, objectId, bool, date, timestamp, regex, dbPointer, code, code with scope,
-maxKey. `MISSING` equals undefined here; index keys and `$sort` turn it into null themselves.
+maxKey. `MISSING` equals undefined here; index keys and `$sort` convert it to null themselves. Among
+numbers, NaN is the smallest and equals itself, -0.0 equals 0.0, and the four numeric types compare
+by exact value, with no rounding between int64, double and Decimal128.
 
-Within numbers NaN is least and equal to itself, -0.0 equals 0.0, and the four kinds compare by
-their exact values (no rounding between int64, double and Decimal128).
-
-`key` gives bytes whose order is `compare`'s and whose equality is `equal`'s, so they serve as index
-keys and as dictionary keys. The language of keys is prefix-free: keys concatenate to compound keys,
-and `descending` may turn any component round. A key is one lead byte (rank + 2) and then:
+`key` returns bytes that sort like `compare` and are equal when `equal` is true, so they serve as
+index keys and as dictionary keys. The encoding is prefix-free: keys can be concatenated into
+compound keys, and `descending` can invert any component. A key is one lead byte (rank + 2) followed
+by:
 
 | value | bytes |
 |---|---|
@@ -18,7 +18,7 @@ and `descending` may turn any component round. A key is one lead byte (rank + 2)
 | object | for each field: lead byte, name, 00, rest of the value's key; then 00 |
 | array | for each element its key; then 00 |
 | binData | length (4), subtype, bytes |
-| others | their bytes, fixed in size or ended by 00 |
+| others | their bytes, of fixed size or terminated by 00 |
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ from psdb_base.values import DBPointer, Missing, RawRegex, Symbol, Undefined
 
 
 class Collation(Protocol):
-    """What orders strings in place of their UTF-8 bytes."""
+    """A string ordering that replaces the comparison of UTF-8 bytes."""
 
     def sort_key(self, text: str) -> bytes:
-        """Return bytes whose order is the collation's."""
+        """Return bytes that sort in the collation's order."""
         ...
 
 
@@ -117,7 +117,7 @@ _STRING: Final = _lead(RANK_STRING)
 _OBJECT: Final = _lead(RANK_OBJECT)
 _ARRAY: Final = _lead(RANK_ARRAY)
 OBJECT_ID_LEAD: Final = _lead(RANK_OBJECT_ID)
-"""An ObjectId's key is this and its twelve bytes."""
+"""The key of an ObjectId is this byte followed by its twelve bytes."""
 _ZERO: Final = _pack_number(_NUMBER_BYTE, -0.0)
 _NAN: Final = _NUMBER + bytes(9)
 _NULL: Final = _lead(RANK_NULL)
@@ -141,15 +141,15 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
 
     Args:
         value: Any BSON value, or `MISSING`.
-        collation: Orders strings at every depth (not field names); None is by UTF-8 bytes.
-
+        collation: The order of strings at any depth, but not of field names. None compares UTF-8
+            bytes.
     """
     kind = type(value)
     if kind is ObjectId:
         return OBJECT_ID_LEAD + value.binary  # type: ignore[no-any-return]
     if kind is int or kind is Int64:
         if 0 < value <= _EXACT_INT:
-            # A positive double with its sign bit set is the key: so is the negative's bytes.
+            # The key of a positive double has the sign bit set, so packing the negation yields it.
             return _pack_number(_NUMBER_BYTE, -value)
     elif kind is str and collation is None and "\0" not in value:
         return b"%b%b\0\0" % (_STRING, value.encode())
@@ -157,7 +157,7 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
 
 
 def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
-    """Return the keys of many values; those of positive integers take no frame each."""
+    """Return the keys of many values, avoiding a function call for positive integers."""
     return [
         _pack_number(_NUMBER_BYTE, -value)
         if type(value) is int and 0 < value <= _EXACT_INT
@@ -167,7 +167,7 @@ def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
 
 
 def descending(key: bytes) -> bytes:
-    """Turn the order of keys round; applied to one whole component of a compound key."""
+    """Invert the sort order of a key, or of one whole component of a compound key."""
     return key.translate(_INVERTED)
 
 
@@ -184,7 +184,7 @@ def compare(a: Any, b: Any, collation: Collation | None = None) -> int:
 
 
 def equal(a: Any, b: Any, collation: Collation | None = None) -> bool:
-    """Tell whether two values are the same by the order: 1, 1.0 and Int64(1) are."""
+    """Return whether two values compare equal, as 1, 1.0 and Int64(1) do."""
     kind = type(a)
     if kind is type(b):
         if kind is int or kind is ObjectId or (kind is str and collation is None):
@@ -193,7 +193,7 @@ def equal(a: Any, b: Any, collation: Collation | None = None) -> bool:
 
 
 def identical(a: Any, b: Any) -> bool:
-    """Tell whether two values are the same BSON, type and bits included (1 and 1.0 are not)."""
+    """Return whether two values have the same BSON type and bits; 1 and 1.0 do not."""
     kind = type(a)
     if kind is type(b):
         if kind is int or kind is str or kind is ObjectId or kind is bool or a is None:
@@ -209,7 +209,7 @@ def identical(a: Any, b: Any) -> bool:
 
 
 def _floor_double(number: int | Decimal128) -> tuple[float, bytes]:
-    """Return the largest double ≤ the number, and the tail that tells the number from it."""
+    """Return the largest double ≤ the number, and a key suffix that distinguishes the two."""
     if type(number) is not Decimal128:
         integer = int(number)  # type: ignore[arg-type]
         nearest = float(integer)
@@ -238,12 +238,12 @@ def _floor_decimal(parts: decimal_bits.Parts) -> tuple[float, bytes]:
     nearest = float(decimal_bits.text(parts))
     if math.isinf(nearest):
         return (nearest if nearest < 0 else math.nextafter(math.inf, 0.0)), tail
-    top, bottom = nearest.as_integer_ratio()
+    numerator, denominator = nearest.as_integer_ratio()
     coefficient = -parts.coefficient if parts.negative else parts.coefficient
     if parts.exponent >= 0:
-        left, right = coefficient * 10**parts.exponent * bottom, top
+        left, right = coefficient * 10**parts.exponent * denominator, numerator
     else:
-        left, right = coefficient * bottom, top * 10**-parts.exponent
+        left, right = coefficient * denominator, numerator * 10**-parts.exponent
     if left == right:
         return nearest, b"\0"
     return (nearest if right < left else math.nextafter(nearest, -math.inf)), tail
@@ -290,7 +290,7 @@ def _compare_numbers(a: Any, b: Any) -> int:
     return 0 if a == b else int(a == a) - int(b == b)
 
 
-# Other kinds
+# Other types
 
 
 def _escaped(raw: bytes) -> bytes:
@@ -311,14 +311,14 @@ def _key_object(value: Mapping[str, Any], collation: Collation | None) -> bytes:
 
 
 def _key_array(value: list[Any], collation: Collation | None) -> bytes:
-    # `map` rather than a comprehension: one frame less for each level of nesting.
+    # `map` uses one stack frame less per nesting level than a comprehension.
     return b"%b%b\0" % (_ARRAY, b"".join(map(key, value, repeat(collation))))
 
 
 def _key_binary(value: bytes, _: Collation | None) -> bytes:
     subtype = getattr(value, "subtype", 0)
     if subtype == 2:
-        # The old binary type carries its length twice; the order counts the second one as data.
+        # The old binary subtype stores its length twice, and the inner length sorts as data.
         value = len(value).to_bytes(4, "little") + bytes(value)
     return _pack_binary(RANK_BINARY + _LEAD_BIAS, len(value), subtype) + value
 

@@ -1,4 +1,4 @@
-"""Dotted paths into documents: splitting, plain look-up, MongoDB's traversal of arrays."""
+"""Dotted field paths: splitting, simple lookup, and MongoDB's implicit array traversal."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ def split(path: str) -> tuple[str, ...]:
 
 
 def array_index(part: str) -> int | None:
-    """Return the array position a path component names, None when it names none.
+    """Return the array position that a path component denotes, or None.
 
-    Positions are decimal digits without leading zeros, and numbers of 64 bits.
+    A position is a decimal number without leading zeros that fits in 64 bits.
     """
     if part.isascii() and part.isdigit() and (part[0] != "0" or len(part) == 1):
         position = int(part) if len(part) <= _POSITION_DIGITS_MAX else _POSITION_MAX + 1
@@ -27,7 +27,7 @@ def array_index(part: str) -> int | None:
 
 
 def get(doc: Document, parts: tuple[str, ...]) -> Any:
-    """Return the value at a path through objects only, `MISSING` when there is none."""
+    """Return the value at a path without traversing arrays, or `MISSING`."""
     value: Any = doc
     for part in parts:
         if type(value) is not dict:
@@ -39,16 +39,16 @@ def get(doc: Document, parts: tuple[str, ...]) -> Any:
 def values_along(doc: Document, parts: tuple[str, ...], *, expand_leaf: bool = True) -> list[Any]:
     """Return every value that a query path reaches, in document order.
 
-    An array on the way stands for each object in it, and for the element at a position where the
-    next component is a number. An object without the field, and a scalar on the way outside an
-    array, give one `MISSING`; scalars inside an array on the way give nothing.
+    At an intermediate array, the path continues into each object element, and also into the element
+    at a position if the next component is a number. An object that lacks the field yields one
+    `MISSING`, as does an intermediate scalar outside an array. Scalars inside an intermediate array
+    yield nothing.
 
     Args:
-        doc: Where the path begins.
-        parts: The path, as `split` gives it.
-        expand_leaf: Whether an array at the path's end gives its elements and then itself, as
-            matching needs; otherwise it gives itself only.
-
+        doc: The document to search.
+        parts: The path components, from `split`.
+        expand_leaf: Whether an array at the end of the path yields its elements and then itself, as
+            matching requires. Otherwise it yields only itself.
     """
     found: list[Any] = []
     _from_object(doc, parts, 0, expand_leaf, found)
@@ -56,34 +56,34 @@ def values_along(doc: Document, parts: tuple[str, ...], *, expand_leaf: bool = T
 
 
 def _from_object(
-    value: Any, parts: tuple[str, ...], at: int, expand_leaf: bool, found: list[Any]
+    value: Any, parts: tuple[str, ...], depth: int, expand_leaf: bool, found: list[Any]
 ) -> None:
-    """Follow `parts[at:]` from an object, or from a value on the way that is no array."""
-    while at < len(parts):
+    """Follow `parts[depth:]` from any value, appending the results to `found`."""
+    while depth < len(parts):
         if type(value) is list:
-            _from_array(value, parts, at, expand_leaf, found)
+            _from_array(value, parts, depth, expand_leaf, found)
             return
         if type(value) is not dict:
             found.append(MISSING)
             return
-        value = value.get(parts[at], MISSING)
-        at += 1
+        value = value.get(parts[depth], MISSING)
+        depth += 1
     if expand_leaf and type(value) is list:
         found.extend(value)
     found.append(value)
 
 
 def _from_array(
-    values: list[Any], parts: tuple[str, ...], at: int, expand_leaf: bool, found: list[Any]
+    values: list[Any], parts: tuple[str, ...], depth: int, expand_leaf: bool, found: list[Any]
 ) -> None:
-    """Follow `parts[at:]` from an array that stands on the way."""
-    position = array_index(parts[at])
+    """Follow `parts[depth:]` from an intermediate array."""
+    position = array_index(parts[depth])
     for index, value in enumerate(values):
         if type(value) is dict:
-            _from_object(value, parts, at, expand_leaf, found)
+            _from_object(value, parts, depth, expand_leaf, found)
         if index == position:
-            if at + 1 == len(parts):
+            if depth + 1 == len(parts):
                 # A leaf reached by position is one value, even when it is an array.
                 found.append(value)
             elif type(value) is dict or type(value) is list:
-                _from_object(value, parts, at + 1, expand_leaf, found)
+                _from_object(value, parts, depth + 1, expand_leaf, found)

@@ -1,19 +1,19 @@
-"""Resume tokens: where in a change stream an event stands.
+"""Change stream resume tokens, which identify the position of an event in a stream.
 
-A token is `{_data: text}`, in MongoDB's own form: a key string in hexadecimal digits. So tokens
-order as their texts do, programs that read the time out of one find it, and shards' streams are
-merged by comparing texts. Its parts, the first the most significant:
+A token is `{_data: text}` in MongoDB's format: a hex-encoded KeyString. Tokens therefore sort as
+strings, tools that extract the time from a token work, and the streams of several shards can be
+merged by string comparison. The components, most significant first, are:
 
-| part | |
+| component | meaning |
 |---|---|
-| time | cluster time |
-| version | 2 |
-| kind | 0: a high-water mark, which stands before all events of its time; 128: an event |
-| place | number of the operation in its transaction, and of the effect in its log entry |
-| invalidate | it follows the event at this place, which ended the stream |
-| uuid | the collection's |
-| identity | digest of what is concerned: it parts events of two shards at one time and place |
-| fragment | number of a part of a split event |
+| time | the cluster time |
+| version | always 2 |
+| kind | 0 for a high-water mark, which precedes all events at its time; 128 for an event |
+| position | the index of the operation in its transaction, and of the effect in its log entry |
+| invalidate | set on the invalidate event that follows the event that ended the stream |
+| uuid | the collection's UUID |
+| identity | a digest of the event's subject, to break ties between events of different shards |
+| fragment | the fragment number of a split event |
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ _EVENT: Final = "2C0100"
 _END: Final = "04"
 _NULL: Final = "14"
 _TIME_DIGITS: Final = 18
-_HIGH_ENDING: Final = f"{_VERSION}{_MARK}{_MARK}6E{_NULL}{_END}"
+_HIGH_WATER_MARK_SUFFIX: Final = f"{_VERSION}{_MARK}{_MARK}6E{_NULL}{_END}"
 
 
 class ResumeToken(NamedTuple):
-    """What a token tells; its text without the fragment's number is `data`."""
+    """A parsed token. `data` is its text without the fragment number."""
 
     data: str
     time: int
@@ -44,42 +44,41 @@ class ResumeToken(NamedTuple):
 
 
 def high_water_mark(time: int) -> str:
-    """Return the token of a stream that has given all there was before a time."""
-    return f"82{time:016X}{_HIGH_ENDING}"
+    """Return the token of a stream that has returned every event before `time`."""
+    return f"82{time:016X}{_HIGH_WATER_MARK_SUFFIX}"
 
 
 def event_token(
-    time: int, place: int, uuid: bytes | None, identity: bytes, *, invalidate: bool = False
+    time: int, position: int, uuid: bytes | None, identity: bytes, *, invalidate: bool = False
 ) -> str:
     """Return the token of an event.
 
     Args:
-        time: Cluster time as a number.
-        place: See above.
-        uuid: The collection's, None where there is none.
-        identity: Names what is concerned, with any bytes.
-        invalidate: See above.
-
+        time: The cluster time as an integer.
+        position: The event's index within its transaction and log entry.
+        uuid: The collection's UUID, or None if there is no collection.
+        identity: Arbitrary bytes that identify the subject of the event.
+        invalidate: Whether this is an invalidate event.
     """
     digest = blake2b(identity, digest_size=8).hexdigest().upper()
-    named = _NULL if uuid is None else f"5A1004{uuid.hex().upper()}"
+    uuid_hex = _NULL if uuid is None else f"5A1004{uuid.hex().upper()}"
     flag = "6F" if invalidate else "6E"
-    return f"82{time:016X}{_VERSION}{_EVENT}{_number(place)}{flag}{named}5A0800{digest}{_END}"
+    return f"82{time:016X}{_VERSION}{_EVENT}{_number(position)}{flag}{uuid_hex}5A0800{digest}{_END}"
 
 
 def invalidate_token(data: str) -> str:
-    """Return the token of the invalidation that follows the event of a token."""
-    at = _flag_at(data)
-    return f"{data[:at]}6F{data[at + 2 :]}"
+    """Return the token of the invalidate event that follows the given event."""
+    offset = _invalidate_flag_offset(data)
+    return f"{data[:offset]}6F{data[offset + 2 :]}"
 
 
 def fragment_token(data: str, fragment: int) -> str:
-    """Return the token of a part of a split event, counted from 0."""
+    """Return the token of a fragment of a split event. Fragments are numbered from 0."""
     return f"{data[: -len(_END)]}{_number(fragment)}{_END}"
 
 
 def _number(value: int) -> str:
-    """Write a number as key strings do: its size, then the number and a bit for a fraction."""
+    """Encode an integer as in a KeyString: a size tag, then the value and a fraction bit."""
     if not value:
         return "29"
     shifted = value << 1
@@ -87,35 +86,35 @@ def _number(value: int) -> str:
     return f"{0x2A + size:02X}{shifted.to_bytes(size, 'big').hex().upper()}"
 
 
-def _number_end(data: str, at: int) -> int:
-    """Return where a number ends that begins at a place."""
-    kind = int(data[at : at + 2], 16)
+def _number_end(data: str, offset: int) -> int:
+    """Return the offset after the encoded number that starts at `offset`."""
+    kind = int(data[offset : offset + 2], 16)
     if not 0x29 <= kind <= 0x32:
         raise ValueError(data)
-    return at + 2 + 2 * max(0, kind - 0x2A)
+    return offset + 2 + 2 * max(0, kind - 0x2A)
 
 
-def _flag_at(data: str) -> int:
-    at = _TIME_DIGITS
+def _invalidate_flag_offset(data: str) -> int:
+    offset = _TIME_DIGITS
     for _ in range(3):
-        at = _number_end(data, at)
-    return at
+        offset = _number_end(data, offset)
+    return offset
 
 
 def parse(token: Any) -> ResumeToken:
-    """Read a token that a client gives.
+    """Parse a resume token supplied by a client.
 
     Raises:
-        MongoError: 40647, 40649, 9 or 260 for what is none.
-
+        MongoError: Location40647 if `_data` is not a string, Location40649 if it is empty,
+            FailedToParse (9) if it is not hexadecimal, InvalidResumeToken (260) otherwise.
     """
     data = token.get("_data") if type(token) is dict else None
     if type(data) is not str:
-        shown = ", ".join(f"{name}: {value!r}" for name, value in token.items())
+        fields = ", ".join(f"{name}: {value!r}" for name, value in token.items())
         raise MongoError(
             40647,
             "Bad resume token: _data of missing or of wrong type. Expected string, got "
-            f"{{{shown}}}",
+            f"{{{fields}}}",
         )
     if not data:
         raise MongoError(40649, "invalid empty resume token")
@@ -129,40 +128,40 @@ def parse(token: Any) -> ResumeToken:
         return _read(data.upper())
     except ValueError:
         raise MongoError(
-            Code.INVALID_RESUME_TOKEN, "Invalid resume token: it is none of this server's"
+            Code.INVALID_RESUME_TOKEN, "Invalid resume token: it was not issued by this server"
         ) from None
 
 
 def _read(data: str) -> ResumeToken:
-    """Take a token apart; ValueError for one of another make."""
+    """Decode the text of a token. Raises ValueError if PSDB did not produce it."""
     if not data.startswith("82") or data[_TIME_DIGITS : _TIME_DIGITS + 4] != _VERSION:
         raise ValueError(data)
     time = int(data[2:_TIME_DIGITS], 16)
-    if data[_TIME_DIGITS:] == _HIGH_ENDING:
+    if data[_TIME_DIGITS:] == _HIGH_WATER_MARK_SUFFIX:
         return ResumeToken(data, time, is_event=False, is_invalidate=False, fragment=None)
-    at = _flag_at(data)
-    flag = data[at : at + 2]
-    at += 2
-    at += 2 if data[at : at + 2] == _NULL else 38
-    at += 22
-    if flag not in ("6E", "6F") or not data.endswith(_END) or at > len(data) - len(_END):
+    offset = _invalidate_flag_offset(data)
+    flag = data[offset : offset + 2]
+    offset += 2
+    offset += 2 if data[offset : offset + 2] == _NULL else 38
+    offset += 22
+    if flag not in ("6E", "6F") or not data.endswith(_END) or offset > len(data) - len(_END):
         raise ValueError(data)
     fragment = None
-    if at < len(data) - len(_END):
-        if _number_end(data, at) != len(data) - len(_END):
+    if offset < len(data) - len(_END):
+        if _number_end(data, offset) != len(data) - len(_END):
             raise ValueError(data)
-        fragment = int(data[at + 2 : -len(_END)] or "0", 16) >> 1
-        data = data[:at] + _END
+        fragment = int(data[offset + 2 : -len(_END)] or "0", 16) >> 1
+        data = data[:offset] + _END
     return ResumeToken(data, time, is_event=True, is_invalidate=flag == "6F", fragment=fragment)
 
 
 def document(data: str) -> Document:
-    """Return a token as clients see it."""
+    """Return a token in the document form that clients see."""
     return {"_data": data}
 
 
 def history_lost() -> MongoError:
-    """Return the error of a stream whose log is gone."""
+    """Return the error for a resume point that is no longer in the oplog."""
     return MongoError(
         Code.CHANGE_STREAM_HISTORY_LOST,
         "Resume of change stream was not possible, as the resume point may no longer be in the "

@@ -1,8 +1,8 @@
-"""The id of a logical session: which one, and whose.
+"""Logical session ids (`lsid`): a client-chosen UUID plus a digest of the owning user.
 
-Two users may choose the same UUID and have two sessions all the same. A retryable write that
-moves a document between shards runs a transaction of its own, in a session within the client's:
-it has that session's id, and the write's number and a UUID beside it.
+Two users that choose the same UUID have distinct sessions. A retryable write that moves a document
+between shards runs as an internal transaction in a child session, whose id consists of the parent
+session's id, the write's transaction number and another UUID.
 """
 
 from __future__ import annotations
@@ -19,24 +19,23 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 
 NOBODY: Final = sha256(b"").digest()
-"""Stands for the user where nobody has authenticated."""
+"""The user digest of an unauthenticated session."""
 
 
 @lru_cache(maxsize=1024)
 def digest_of(user: str, db: str) -> bytes:
-    """Return what stands for a user in the ids of sessions."""
+    """Return the digest that identifies a user in session ids."""
     return sha256(f"{user}@{db}".encode()).digest() if user or db else NOBODY
 
 
 class SessionId(NamedTuple):
-    """A session's id, a value that is compared and hashed as a whole.
+    """A logical session id, compared and hashed by value.
 
     Attributes:
-        id: Sixteen bytes that the client chose.
-        uid: Digest of its user, 32 bytes.
-        txn_number, txn_uuid: Of a session within another one: the write that it is for, and its
-            own sixteen bytes.
-
+        id: The 16 bytes chosen by the client.
+        uid: The 32-byte digest of the user.
+        txn_number, txn_uuid: For a child session, the transaction number of the parent's write and
+            the child's own 16-byte UUID.
     """
 
     id: bytes
@@ -46,32 +45,32 @@ class SessionId(NamedTuple):
 
     @property
     def is_plain(self) -> bool:
-        """Whether `id` says all: a client's own session, and no user."""
+        """Whether `id` alone identifies the session: it has no user and is not a child."""
         return self.uid == NOBODY and self.txn_uuid is None and self.txn_number is None
 
     @property
     def document(self) -> Document:
-        """The id as commands carry it; the user only where there is one."""
-        shown: Document = {"id": Binary(self.id, UUID_SUBTYPE)}
+        """The id as an `lsid` document. `uid` is present only if the session has a user."""
+        fields: Document = {"id": Binary(self.id, UUID_SUBTYPE)}
         if self.uid != NOBODY:
-            shown["uid"] = Binary(self.uid)
+            fields["uid"] = Binary(self.uid)
         if self.txn_number is not None:
-            shown["txnNumber"] = Int64(self.txn_number)
+            fields["txnNumber"] = Int64(self.txn_number)
         if self.txn_uuid is not None:
-            shown["txnUUID"] = Binary(self.txn_uuid, UUID_SUBTYPE)
-        return shown
+            fields["txnUUID"] = Binary(self.txn_uuid, UUID_SUBTYPE)
+        return fields
 
     @property
     def value(self) -> Any:
-        """The id within documents of ours: its bytes where they say all, else the document."""
+        """The compact form for internal documents: the UUID if `is_plain`, else `document`."""
         return Binary(self.id, UUID_SUBTYPE) if self.is_plain else self.document
 
     @classmethod
     def read(cls, value: Any) -> SessionId:
-        """Return the id that `document` or `value` gave, or a client in the form of the former."""
+        """Parse the output of `document` or `value`, or a client's `lsid`."""
         if type(value) is not dict:
             return cls(bytes(value))
-        if len(value) == 1:  # nearly always
+        if len(value) == 1:  # the common case
             return cls(bytes(value["id"]))
         number, uuid = value.get("txnNumber"), value.get("txnUUID")
         uid = bytes(value.get("uid", NOBODY))
@@ -87,28 +86,28 @@ class SessionId(NamedTuple):
         )
 
     def json_bytes(self) -> bytes:
-        """Return the form in the store's files: the hex of the id where that says all."""
+        """Return the JSON form used in data files: only the hex UUID if `is_plain`."""
         if self.is_plain:
             return b'"%b"' % self.id.hex().encode()
-        shown: dict[str, Any] = {"id": self.id.hex()}
+        fields: dict[str, Any] = {"id": self.id.hex()}
         if self.uid != NOBODY:
-            shown["uid"] = self.uid.hex()
+            fields["uid"] = self.uid.hex()
         if self.txn_number is not None:
-            shown["txnNumber"] = self.txn_number
+            fields["txnNumber"] = self.txn_number
         if self.txn_uuid is not None:
-            shown["txnUUID"] = self.txn_uuid.hex()
-        return orjson.dumps(shown)
+            fields["txnUUID"] = self.txn_uuid.hex()
+        return orjson.dumps(fields)
 
     @classmethod
-    def from_json(cls, shown: str | dict[str, Any]) -> SessionId:
-        """Return the id that `json_bytes` wrote, parsed."""
-        if type(shown) is str:
-            return cls(bytes.fromhex(shown))
-        assert type(shown) is dict
-        uuid = shown.get("txnUUID")
+    def from_json(cls, fields: str | dict[str, Any]) -> SessionId:
+        """Restore an id from the parsed output of `json_bytes`."""
+        if type(fields) is str:
+            return cls(bytes.fromhex(fields))
+        assert type(fields) is dict
+        uuid = fields.get("txnUUID")
         return cls(
-            bytes.fromhex(shown["id"]),
-            bytes.fromhex(shown.get("uid", NOBODY.hex())),
-            shown.get("txnNumber"),
+            bytes.fromhex(fields["id"]),
+            bytes.fromhex(fields.get("uid", NOBODY.hex())),
+            fields.get("txnNumber"),
             None if uuid is None else bytes.fromhex(uuid),
         )

@@ -1,9 +1,10 @@
-"""The 64-bit hash of hashed indexes, hashed shard keys and `$toHashedIndexKey`.
+"""The 64-bit hash used by hashed indexes, hashed shard keys and `$toHashedIndexKey`.
 
-It is MongoDB's: the first eight bytes, little-endian, of an MD5 over a seed of four zero bytes
-and then, for the value: its canonical type rank (int32), for a number its value cut to int64, for
-an object or array each element as (rank, name with NUL, value) and a closing zero rank, for
-everything else its BSON bytes. It is no protection of any kind, only an even spread.
+It matches MongoDB's hash: the first eight bytes, little-endian, of an MD5 digest. The input is a
+seed of four zero bytes, the value's canonical type rank (int32), and then the value. A number is
+truncated to int64. An object or array contributes (rank, NUL-terminated name, value) for each
+element, followed by a zero rank. Any other value contributes its BSON bytes. The hash only spreads
+keys evenly; it provides no security.
 """
 
 from __future__ import annotations
@@ -37,9 +38,9 @@ _double: Final = struct.Struct("<d")
 
 
 def hash64(value: Any) -> int:
-    """Return the signed 64-bit hash of a value; `MISSING` hashes as null.
+    """Return the signed 64-bit hash of a value. `MISSING` hashes as null.
 
-    Raises MongoError 10334 for one that fits no document.
+    Raises BSONObjectTooLarge (10334) if the value does not fit in a document.
     """
     kind = type(value)
     if (kind is int or kind is Int64) and _LONG_MIN <= value <= _LONG_MAX:
@@ -52,7 +53,7 @@ def hash64(value: Any) -> int:
 
 
 def _hash_encoded(value: Any) -> int:
-    """Hash any value by its BSON; `hash64` spares the commonest keys that."""
+    """Hash any value through its BSON encoding. `hash64` has a fast path for common types."""
     raw = encode({"": None if value is MISSING else value})
     if len(raw) > DOCUMENT_INTERNAL_BYTES_MAX:
         raise MongoError(
@@ -67,7 +68,7 @@ def _hash_encoded(value: Any) -> int:
 
 
 def _feed(digest: Any, kind: int, data: bytes) -> None:
-    """Hash one element without its name; nested ones by an explicit stack of iterators."""
+    """Hash one element without its name, using an explicit stack for nested values."""
     if kind not in _NESTED:
         digest.update(_int32(_RANKS[kind]) + _leaf(kind, data))
         return

@@ -1,9 +1,9 @@
-"""Shard keys: the pattern, the key of a document, and ranges of keys.
+"""Shard key patterns, encoded shard keys and sets of key ranges.
 
-A key is bytes that order as MongoDB orders shard key values: the order keys of the pattern's
-fields one after the other (each is prefix-free), under the simple collation. A hashed field's
-value is its 64-bit hash. Bounds of chunks are documents `{field: value}`; their keys compare
-with those of documents. A range holds its minimum and not its maximum.
+An encoded key sorts as MongoDB sorts shard key values. It is the concatenation of the prefix-free
+order keys of the pattern's fields, under the simple collation. The value of a hashed field is its
+64-bit hash. Chunk bounds are `{field: value}` documents, whose encoded keys are comparable with
+those of documents. Ranges include their minimum and exclude their maximum.
 """
 
 from __future__ import annotations
@@ -23,17 +23,16 @@ from psdb_base.values import MISSING, Document
 
 HASHED: Final = "hashed"
 Range = tuple[bytes, bytes]
-"""A range of keys: from the first on, below the second."""
+"""A half-open range of encoded keys."""
 
 
 class KeyPattern:
-    """A shard key pattern such as `{"a": 1}`, `{"_id": "hashed"}`, `{"a": 1, "b": "hashed"}`.
+    """A shard key pattern such as `{"a": 1}`, `{"_id": "hashed"}` or `{"a": 1, "b": "hashed"}`.
 
     Attributes:
-        spec: The pattern as given.
-        names: Its paths in order.
-        hashed: The path of the hashed field, None without one.
-
+        spec: The pattern document.
+        names: The field paths, in order.
+        hashed: The path of the hashed field, or None.
     """
 
     __slots__ = ("_fields", "_single", "hashed", "names", "spec")
@@ -43,8 +42,8 @@ class KeyPattern:
         self.names = tuple(spec)
         self._fields = tuple((paths.split(name), spec[name] == HASHED) for name in spec)
         self.hashed = next((name for name in spec if spec[name] == HASHED), None)
-        one = len(self.names) == 1 and self.hashed is None and "." not in self.names[0]
-        self._single = self.names[0] if one else None
+        is_single_field = len(self.names) == 1 and self.hashed is None and "." not in self.names[0]
+        self._single = self.names[0] if is_single_field else None
 
     @property
     def lowest(self) -> Document:
@@ -57,11 +56,10 @@ class KeyPattern:
         return {name: MaxKey() for name in self.names}
 
     def values(self, document: Document) -> Document:
-        """Return a document's shard key as its fields, unhashed; what is missing is null.
+        """Return a document's unhashed shard key fields. Missing fields are null.
 
         Raises:
-            MongoError: 61 ShardKeyNotFound for an array on a field's path.
-
+            MongoError: ShardKeyNotFound (61) if a field's path contains an array.
         """
         found: Document = {}
         for name, (parts, _hashed) in zip(self.names, self._fields, strict=True):
@@ -70,7 +68,7 @@ class KeyPattern:
         return found
 
     def document_key(self, document: Document) -> Document:
-        """Return what names a document: the key's fields as it has them, then its `_id`."""
+        """Return the `documentKey`: the shard key fields that are present, then `_id`."""
         single = self._single
         if single is not None and single in document and "_id" in document:
             return {single: document[single], "_id": document["_id"]}
@@ -84,7 +82,7 @@ class KeyPattern:
         return found
 
     def bound(self, document: Document) -> Document:
-        """Return a document's place among the chunks, as a chunk's bounds show it."""
+        """Return a document's shard key in the form of a chunk bound, with hashing applied."""
         found: Document = {}
         for name, (parts, hashed) in zip(self.names, self._fields, strict=True):
             value = _value(document, parts)
@@ -95,11 +93,10 @@ class KeyPattern:
         return found
 
     def key(self, document: Document) -> bytes:
-        """Return a document's key.
+        """Return a document's encoded shard key.
 
         Raises:
-            MongoError: 61 ShardKeyNotFound for an array on a field's path.
-
+            MongoError: ShardKeyNotFound (61) if a field's path contains an array.
         """
         if self._single is not None:
             value = document.get(self._single, None)
@@ -114,11 +111,10 @@ class KeyPattern:
         return b"".join(pieces)
 
     def bound_key(self, bound: Document) -> bytes:
-        """Return the key of a chunk's bound, which holds hashes already.
+        """Return the encoded key of a chunk bound, whose hashed field is already a hash.
 
         Raises:
-            MongoError: 2 BadValue when it does not have exactly the pattern's fields.
-
+            MongoError: BadValue (2) if the bound does not have exactly the pattern's fields.
         """
         if tuple(bound) != self.names:
             raise MongoError(
@@ -129,40 +125,50 @@ class KeyPattern:
         return b"".join([order.key(bound[name]) for name in self.names])
 
     def place(self, values: Document) -> Document:
-        """Return the place among the chunks of what `values` has given."""
+        """Convert a result of `values` to the form of a chunk bound by applying the hash."""
         if self.hashed is None:
             return values
         return {**values, self.hashed: Int64(hash64(values[self.hashed]))}
 
     def even_cuts(self, sample: list[Document], count: int) -> list[Document]:
-        """Return bounds that cut places into `count` like parts; fewer where too few differ."""
-        keyed = sorted(((self.bound_key(one), one) for one in sample), key=lambda pair: pair[0])
-        firsts = [at for at in range(len(keyed)) if not at or keyed[at][0] != keyed[at - 1][0]]
-        cuts: list[Document] = []
-        for number, at in enumerate(firsts):
-            missing = count - 1 - len(cuts)
-            is_due = at * count >= (len(cuts) + 1) * len(keyed)
-            if missing and (is_due or len(firsts) - number <= missing):
-                cuts.append(keyed[at][1])
-        return cuts
+        """Return split points that divide a sample of bounds into `count` similar parts.
+
+        There are fewer split points if the sample has too few distinct values.
+        """
+        keyed = sorted(
+            ((self.bound_key(bound), bound) for bound in sample), key=lambda pair: pair[0]
+        )
+        distinct_positions = [
+            position
+            for position in range(len(keyed))
+            if not position or keyed[position][0] != keyed[position - 1][0]
+        ]
+        split_points: list[Document] = []
+        for number, position in enumerate(distinct_positions):
+            missing = count - 1 - len(split_points)
+            is_due = position * count >= (len(split_points) + 1) * len(keyed)
+            if missing and (is_due or len(distinct_positions) - number <= missing):
+                split_points.append(keyed[position][1])
+        return split_points
 
     def ranges(self, rows: Iterable[Document]) -> Ranges:
-        """Return the keys between the `min` and the `max` of each row."""
+        """Return the union of the ranges from `min` to `max` of each row."""
         return Ranges((self.bound_key(row["min"]), self.bound_key(row["max"])) for row in rows)
 
     def is_prefix_of(self, pattern: Document) -> bool:
-        """Tell whether an index on `pattern` begins with this key."""
+        """Return whether this shard key is a prefix of an index key pattern."""
         if len(pattern) < len(self.names):
             return False
         pairs = zip(self.names, pattern, strict=False)
         return all(
-            mine == other and _same_kind(self.spec[mine], pattern[other]) for mine, other in pairs
+            key_field == other and _same_kind(self.spec[key_field], pattern[other])
+            for key_field, other in pairs
         )
 
 
-def _same_kind(mine: Any, other: Any) -> bool:
-    if HASHED in (mine, other):
-        return bool(mine == other)
+def _same_kind(key_field: Any, other: Any) -> bool:
+    if HASHED in (key_field, other):
+        return bool(key_field == other)
     return type(other) is not str and other in (1, -1)
 
 
@@ -170,27 +176,26 @@ def _value(document: Document, parts: tuple[str, ...]) -> Any:
     value: Any = document
     for part in parts:
         if type(value) is list:
-            raise _array()
+            raise _array_error()
         if type(value) is not dict:
             return MISSING
         value = value.get(part, MISSING)
     if type(value) is list:
-        raise _array()
+        raise _array_error()
     return value
 
 
-def _array() -> MongoError:
+def _array_error() -> MongoError:
     return MongoError(
         Code.SHARD_KEY_NOT_FOUND, "Shard key cannot contain array values or array descendants."
     )
 
 
 def check_pattern(spec: Any) -> KeyPattern:
-    """Return the pattern of a `key` option.
+    """Validate a `key` option and return its pattern.
 
     Raises:
-        MongoError: 2 BadValue as MongoDB refuses patterns.
-
+        MongoError: BadValue (2) for a pattern that MongoDB rejects.
     """
     if type(spec) is not dict or not spec:
         raise MongoError(Code.BAD_VALUE, "Shard key is empty")
@@ -215,7 +220,7 @@ def check_pattern(spec: Any) -> KeyPattern:
 
 
 class Ranges:
-    """A set of keys as ranges: disjoint, ascending, neighbours joined."""
+    """A set of keys, stored as sorted, disjoint ranges with adjacent ranges merged."""
 
     __slots__ = ("_highs", "_lows", "pairs")
 
@@ -235,38 +240,38 @@ class Ranges:
         return bool(self.pairs)
 
     def contains(self, key: bytes) -> bool:
-        """Tell whether a key lies in one of the ranges."""
-        at = bisect_right(self._lows, key) - 1
-        return at >= 0 and key < self._highs[at]
+        """Return whether a key lies in one of the ranges."""
+        position = bisect_right(self._lows, key) - 1
+        return position >= 0 and key < self._highs[position]
 
     def covers(self, low: bytes, high: bytes) -> bool:
-        """Tell whether the whole of a range lies within."""
-        at = bisect_right(self._lows, low) - 1
-        return at >= 0 and high <= self._highs[at]
+        """Return whether the set contains an entire range."""
+        position = bisect_right(self._lows, low) - 1
+        return position >= 0 and high <= self._highs[position]
 
     def overlaps(self, low: bytes, high: bytes) -> bool:
-        """Tell whether any key of a range lies within."""
-        at = bisect_right(self._lows, low) - 1
-        if at >= 0 and low < self._highs[at]:
+        """Return whether the set contains any key of a range."""
+        position = bisect_right(self._lows, low) - 1
+        if position >= 0 and low < self._highs[position]:
             return True
-        return at + 1 < len(self._lows) and self._lows[at + 1] < high
+        return position + 1 < len(self._lows) and self._lows[position + 1] < high
 
     def minus(self, other: Ranges) -> Ranges:
-        """Return what lies here and not in `other`."""
-        left: list[Range] = []
+        """Return the set difference."""
+        remaining: list[Range] = []
         for low, high in self.pairs:
             start = low
-            at = max(0, bisect_right(other._lows, low) - 1)
-            while at < len(other.pairs) and other.pairs[at][0] < high:
-                cut_low, cut_high = other.pairs[at]
+            position = max(0, bisect_right(other._lows, low) - 1)
+            while position < len(other.pairs) and other.pairs[position][0] < high:
+                cut_low, cut_high = other.pairs[position]
                 if cut_low > start:
-                    left.append((start, cut_low))
+                    remaining.append((start, cut_low))
                 start = max(start, cut_high)
-                at += 1
+                position += 1
             if start < high:
-                left.append((start, high))
-        return Ranges(left)
+                remaining.append((start, high))
+        return Ranges(remaining)
 
     def within(self, other: Ranges) -> Ranges:
-        """Return what lies both here and in `other`."""
+        """Return the intersection."""
         return self.minus(self.minus(other))

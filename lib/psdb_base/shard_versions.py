@@ -1,9 +1,10 @@
-"""Shard and database versions: what a request relies on, and what a shard knows.
+"""Shard versions and database versions, which let a shard detect stale routing.
 
-A collection's version is its epoch and timestamp (one pair for each sharding of it) and a major
-and minor number that grow with every change of its chunks. A shard's version is the highest of
-its chunks. Two versions agree about placement when all but the minor number are the same. The
-documents are those MongoDB's routers send: `{t, e, v}`, `{uuid, timestamp, lastMod}`.
+A collection version consists of an epoch and a timestamp, which change each time the collection is
+sharded, and a major and a minor number, which grow with every change to its chunks. A shard's
+version is the highest version among its chunks. Two versions describe the same placement if they
+differ at most in the minor number. The wire forms are those of MongoDB's routers: `{t, e, v}` for a
+shard version and `{uuid, timestamp, lastMod}` for a database version.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ NO_TIME: Final = Timestamp(0, 0)
 
 
 class ShardVersion(Struct, frozen=True):
-    """The version of a collection's chunks, as one shard or the whole cluster has it."""
+    """The version of a collection's chunks, on one shard or across the cluster."""
 
     epoch: ObjectId
     timestamp: Timestamp
@@ -32,7 +33,7 @@ class ShardVersion(Struct, frozen=True):
 
     @classmethod
     def parse(cls, document: Any) -> ShardVersion:
-        """Read `{t, e, v}`; 9 FailedToParse for anything else."""
+        """Parse `{t, e, v}`. Raises FailedToParse (9) if it is malformed."""
         try:
             epoch, timestamp, placed = document["e"], document["t"], document["v"]
         except (KeyError, TypeError) as error:
@@ -45,21 +46,20 @@ class ShardVersion(Struct, frozen=True):
 
     @property
     def document(self) -> Document:
-        """`{t, e, v}`."""
+        """The wire form, `{t, e, v}`."""
         return {"t": self.timestamp, "e": self.epoch, "v": self.placed}
 
     @property
     def placed(self) -> Timestamp:
-        """Major and minor number as MongoDB writes them."""
+        """The major and minor numbers as a timestamp, which is how MongoDB encodes them."""
         return Timestamp(self.major, self.minor)
 
     @property
     def is_sharded(self) -> bool:
-        """It is of a sharded collection."""
         return self is not UNSHARDED
 
     def agrees(self, other: ShardVersion) -> bool:
-        """Tell whether both mean the same placement of documents."""
+        """Return whether two versions describe the same placement of documents."""
         return (
             self.major == other.major
             and self.timestamp == other.timestamp
@@ -68,27 +68,26 @@ class ShardVersion(Struct, frozen=True):
 
 
 UNSHARDED: Final = ShardVersion(NO_EPOCH, NO_TIME, 0, 0)
-"""The one version of what is not sharded."""
+"""The singleton version of unsharded collections."""
 
 
 def lineage(row: Document) -> Any:
-    """Return what stays the same in a collection's row over all its reshardings."""
+    """Return the UUID that identifies a collection's catalog entry across reshardings."""
     return row.get("firstUUID", row["uuid"])
 
 
 class Routed:
-    """What a router's request relies on.
+    """The routing metadata that a router attaches to a request for a shard.
 
     Attributes:
-        shard: The version of the collection on that shard, None for no claim.
-        database: The version of the database, None for no claim.
-        ranges: The ranges of keys that a statement is about, None for all (see the router's
-            multi-writes).
-        attempt: `{of, id}`: the statement of a session, and which attempt at it this is.
-        upserted: The document that a statement inserts if nothing matches: it was made by the
-            router, which had to know its shard key.
-        elements: All of this as BSON elements, to be put behind a command's own.
-
+        shard: The expected shard version of the collection, or None to skip the check.
+        database: The expected database version, or None to skip the check.
+        ranges: The key ranges that a statement is restricted to, or None for all. The router's
+            multi-writes use this.
+        sources: The expected versions of other namespaces that the request reads.
+        attempt: `{of, id}`: a session's statement and the id of this attempt to run it.
+        upserted: The document to insert if nothing matches. The router builds it, because it needs
+            the shard key to choose the shard.
     """
 
     __slots__ = ("_elements", "attempt", "database", "ranges", "shard", "sources", "upserted")
@@ -112,7 +111,7 @@ class Routed:
 
     @property
     def document(self) -> Document:
-        """The fields a command carries."""
+        """The metadata as command fields."""
         document: Document = {}
         if self.shard is not None:
             document["shardVersion"] = self.shard.document
@@ -130,7 +129,7 @@ class Routed:
 
     @property
     def elements(self) -> bytes:
-        """The fields as BSON elements."""
+        """The metadata as BSON elements, ready to be appended to an encoded command."""
         if self._elements is None:
             self._elements = bson_codec.encode(self.document)[4:-1]
         return self._elements

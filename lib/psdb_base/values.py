@@ -1,6 +1,6 @@
-"""The BSON values PSDB computes with, as Python types.
+"""The Python types that represent BSON values.
 
-A decoded document is a `dict` (insertion-ordered) whose values are:
+A decoded document is an insertion-ordered `dict` with these value types:
 
 | BSON | Python |
 |---|---|
@@ -11,14 +11,15 @@ A decoded document is a `dict` (insertion-ordered) whose values are:
 | undefined, symbol, dbPointer | `UNDEFINED`, `Symbol`, `DBPointer` of this module |
 | objectId, decimal, timestamp | `bson.ObjectId`, `bson.Decimal128`, `bson.Timestamp` |
 | bool, null | `bool`, `None` |
-| date | `bson.DatetimeMS`, always: one type over the whole int64 range |
-| regex | `bson.Regex`, or `RawRegex` where the options are not PCRE's known letters in order |
+| date | always `bson.DatetimeMS`, which covers the whole int64 range |
+| regex | `bson.Regex`, or `RawRegex` if the option letters are unknown or unsorted |
 | javascript (with scope) | `bson.Code` |
 | int, long | `int`, `bson.Int64`; a plain `int` beyond 32 bits is encoded as a long |
 | minKey, maxKey | `bson.MinKey()`, `bson.MaxKey()` |
 
-`bool` is a subclass of `int`, and `Int64` too: code that tells types apart asks `type(v) is …`,
-and never relies on Python's `==` between values (`1 == True == 1.0`); see `psdb_base.order`.
+`bool` and `Int64` are subclasses of `int`. Code that distinguishes types must use `type(v) is ...`
+and must not compare values with Python's `==`, under which `1 == True == 1.0`. See
+`psdb_base.order`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ Document: TypeAlias = dict[str, Any]
 
 
 class Missing(enum.Enum):
-    """The type of `MISSING`: a field that is not there, which is not the same as null."""
+    """The type of `MISSING`, which represents an absent field and is distinct from null."""
 
     MISSING = "missing"
 
@@ -76,7 +77,7 @@ class RawRegex(Struct, frozen=True):
 
 
 def raw_bytes(value: bytes) -> bytes:
-    """Return the bytes as BSON holds them: those of the old subtype 2 begin with their length."""
+    """Return binary data as BSON stores it: the old subtype 2 has an extra length prefix."""
     data = bytes(value)
     if getattr(value, "subtype", 0) != OLD_BINARY_SUBTYPE:
         return data
