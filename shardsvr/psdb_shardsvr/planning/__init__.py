@@ -1,18 +1,19 @@
-"""The planner: from a compiled filter and a collection's indexes to an execution.
+"""The query planner and executor of a shard.
 
-`query` is what is asked; `indexes`, `access`, `forced` and `keys_only` make candidates out of
-`nodes`; `trial` chooses; `execution` pulls the `stages` that the chosen nodes open; `explain`
-shows both.
+`planner.plan_query` takes a `Query` and returns a `Plan`. The `access_paths` package enumerates
+candidate plans as trees of `nodes`, `multi_planner` picks the best by running them, and
+`plan_cache` remembers the winner. `execution` pulls records from the `stages` that the winning
+nodes open. `explain` and `summary` report on plans.
 """
 
+from psdb_shardsvr.planning.access_paths.hints import split_natural
 from psdb_shardsvr.planning.execution import Execution
-from psdb_shardsvr.planning.hints import split_natural
 from psdb_shardsvr.planning.javascript import AnyExecution, next_records
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.plan_cache import put_aside
 from psdb_shardsvr.planning.planner import plan_query, whole_count
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages_combine import SortOverflowError
+from psdb_shardsvr.planning.stages.combining import SortOverflowError
 
 __all__ = [
     "AnyExecution",

@@ -1,9 +1,10 @@
-"""How many documents a plan looks at when it runs to its end, counted in the index.
+"""Cardinality estimation from index ranges, used to overrule the multi-planner.
 
-A race ends with the first batch, which says little of what follows: an index in the order of the
-sort gives its first rows soon and then goes through everything, while one that finds the few that
-match has all of them to sort before it gives one. Where all rows are wanted, the entries within
-each plan's ranges tell; an index counts them by the sizes of its blocks.
+A trial ends after the first batch, which is a poor predictor of total cost. An index that provides
+the sort order returns its first rows quickly but may then scan the whole collection, while a
+selective index must sort all its matches before it returns any. When the query needs every row, the
+number of entries in each plan's key ranges is a better estimate. An index computes that number from
+the sizes of its blocks.
 """
 
 from __future__ import annotations
@@ -14,52 +15,58 @@ from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 
-TIMES: Final = 3
-"""A plan that looks at so many times the documents of another gives way to it."""
+COST_RATIO: Final = 3
+"""The trial winner is replaced if it would examine over this many times as many documents."""
 _RANGES_MAX: Final = 64
-_PASSED: Final = (nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip, nodes.Sort)
+_PASS_THROUGH_NODES: Final = (
+    nodes.Covered,
+    nodes.Fetch,
+    nodes.Limit,
+    nodes.Project,
+    nodes.Skip,
+    nodes.Sort,
+)
 
 
-def better(
-    query: Query, plans: list[Node], winner: int, looked: tuple[int, int]
+def cheaper_plan(
+    query: Query, plans: list[Node], winner: int, examined: tuple[int, int]
 ) -> tuple[int, int] | None:
-    """Return a plan that is to run in the place of one that won a race without being done.
+    """Return a plan that is cheaper overall than an unfinished trial winner, if there is one.
 
     Args:
-        query: The query; only one that wants all its documents in an order is looked at.
-        plans: Those that ran.
-        winner: The number of the one that won.
-        looked: How many documents and keys it has looked at.
+        query: The query. Only sorted queries without a limit are considered.
+        plans: The plans that took part in the trial.
+        winner: The winner's position in `plans`.
+        examined: The numbers of documents and keys that the winner has examined.
 
     Returns:
-        How many documents that plan looks at, at most, and its number; None where the winner is
-        to go on.
-
+        An upper bound on the documents that the cheaper plan examines, and its position in `plans`.
+        None if the winner should continue.
     """
     if query.sort is None or query.limit is not None or has_sort(plans[winner]):
         return None
-    reached = reach(query, plans[winner])
-    if reached is None:
+    upper_bound = max_docs_examined(query, plans[winner])
+    if upper_bound is None:
         return None
-    docs, keys = looked
-    # A scan that skips by its keys looks at a share of the documents only.
-    expected = reached * docs / keys if keys else reached
+    docs, keys = examined
+    # A scan that filters on index keys fetches only a fraction of the documents in its range.
+    expected = upper_bound * docs / keys if keys else upper_bound
     average = query.collection.data_size_bytes / max(query.collection.count, 1)
     best: tuple[int, int] | None = None
     for number, node in enumerate(plans):
         if not has_sort(node):
             continue
-        other = reach(query, node)
-        if other is None or other * TIMES >= expected:
+        other = max_docs_examined(query, node)
+        if other is None or other * COST_RATIO >= expected:
             continue
         if other * average <= query.sort_memory_bytes and (best is None or other < best[0]):
             best = other, number
     return best
 
 
-def reach(query: Query, node: Node) -> int | None:
-    """Return how many documents a plan looks at, at most; None when that is not counted."""
-    while isinstance(node, _PASSED):
+def max_docs_examined(query: Query, node: Node) -> int | None:
+    """Return an upper bound on the documents that a plan examines, or None if it is unknown."""
+    while isinstance(node, _PASS_THROUGH_NODES):
         node = node.children[0]
     if isinstance(node, nodes.CollectionScan):
         return query.collection.count
@@ -69,5 +76,5 @@ def reach(query: Query, node: Node) -> int | None:
 
 
 def has_sort(node: Node) -> bool:
-    """Tell whether a plan has a blocking sort."""
+    """Return whether a plan has a blocking sort."""
     return isinstance(node, nodes.Sort) or any(map(has_sort, node.children))

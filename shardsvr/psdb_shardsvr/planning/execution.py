@@ -1,4 +1,4 @@
-"""Running a plan: batches of records, resumable between writes."""
+"""The plan executor: returns records in batches and allows writes between batches."""
 
 from __future__ import annotations
 
@@ -6,24 +6,23 @@ from typing import Any, Final
 
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages import Selector, Stage
-from psdb_shardsvr.planning.stages_combine import SortOverflowError
+from psdb_shardsvr.planning.stages.combining import SortOverflowError
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 SLICE_MAX: Final = 1024
-"""Keys or documents that one step looks at, at most."""
+"""The maximum number of keys or documents that one pull examines."""
 
 
 class Execution:
-    """One run of a plan.
+    """One execution of a plan.
 
     Attributes:
-        node: The plan.
-        done: All has been given.
-        failed: What `advance` met, to be raised by the next batch.
-        root: The stage at the top, for its counters.
-
+        node: The root node of the plan.
+        done: Whether all records have been returned.
+        failed: An error caught by `advance`, which the next batch raises.
+        root: The root stage, which holds the execution counters.
     """
 
     __slots__ = (
@@ -46,8 +45,8 @@ class Execution:
     def next_batch(self, count: int) -> list[Record]:
         """Return up to `count` records.
 
-        One call looks at a bounded number of documents, so it may return fewer or none while
-        `done` is still False. Every record is the latest version and matches.
+        One call examines a bounded number of documents, so it may return fewer records, or none,
+        while `done` is still False. Each record is the latest version and matches the filter.
         """
         if self.failed is not None:
             raise self.failed.copy()
@@ -72,14 +71,14 @@ class Execution:
         return batch
 
     def first(self) -> Record | None:
-        """Return the first record, looking at as many documents as that takes."""
+        """Return the first record, with no bound on the number of documents examined."""
         while not self.done:
             for record in self.next_batch(1):
                 return record
         return None
 
     def advance(self, work: int) -> None:
-        """Do some work ahead of the first batch; what it finds is kept for `next_batch`."""
+        """Do up to `work` units of work and buffer the results for `next_batch`."""
         if self.root.done or self.failed is not None:
             return
         try:
@@ -88,24 +87,24 @@ class Execution:
             self.failed = error
 
     def examined(self) -> tuple[int, int]:
-        """Return how many keys and documents were looked at so far."""
+        """Return the numbers of keys and documents examined so far."""
         return self.root.total("keys_examined"), self.root.total("docs_examined")
 
     def meta(self, record: Record) -> dict[str, Any]:
-        """Return the metadata of a record that was returned: `{"textScore": 1.5}`, or nothing."""
+        """Return the metadata of a returned record, such as `{"textScore": 1.5}`; may be empty."""
         return self.root.meta(record.rid) or {}
 
     def matches(self, record: Record) -> bool:
-        """Tell whether a record, as it is now, is one that the query asks for."""
+        """Return whether a record matches the query's filter."""
         return self._query.filter.matches(record.document(), self._query.env)
 
     @property
     def found(self) -> int:
-        """How many rows are waiting."""
+        """The number of buffered rows."""
         return len(self._buffer)
 
     def _from_buffer(self, count: int) -> list[Any]:
-        """Give rows found before; a record that has changed since is looked at again."""
+        """Return buffered rows, rechecking any record that has changed since it was buffered."""
         rows, self._buffer = self._buffer[:count], self._buffer[count:]
         state = self._query.state
         if type(state) is Collection and rows and type(rows[0]) is Record:

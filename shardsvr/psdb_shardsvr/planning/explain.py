@@ -1,32 +1,32 @@
-"""`explain`: a plan and what its run did, in MongoDB's shape."""
+"""The `explain` output for a plan and its execution, in MongoDB's format."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from psdb_base.values import Document
+from psdb_shardsvr.planning.access_paths.text import TextMatch
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.index_filters import has_filter
 from psdb_shardsvr.planning.nodes import Count, FastCount, Node, Or, Project, Subplan
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import hash_text, key_text, shape_of_query
-from psdb_shardsvr.planning.stages import Stage
-from psdb_shardsvr.planning.text import TextMatch
+from psdb_shardsvr.planning.stages.scanning import Stage
 
 _WITHOUT_STAGE: Final = (Count, Project, Subplan, TextMatch)
-"""Nodes that have no stage of their own."""
+"""Nodes that share their child's execution stage."""
 
 
 def planner_section(
     query: Query, winner: Node, rejected: list[Node], *, is_cached: bool
 ) -> Document:
-    """Return `queryPlanner`."""
+    """Return the `queryPlanner` section."""
     shape = shape_of_query(query)
     shape_hash = hash_text(shape)
     return {
         "namespace": query.collection.ns,
-        "parsedQuery": filter_document(query.shown or query.filter.tree),
+        "parsedQuery": filter_document(query.original_tree or query.filter.tree),
         "indexFilterSet": has_filter(query.collection, shape),
         **({} if query.settings is None else {"querySettings": query.settings}),
         "queryHash": shape_hash,
@@ -43,7 +43,7 @@ def planner_section(
 
 
 def statistics_section(winner: Node, execution: Execution) -> Document:
-    """Return `executionStats` of a run; the caller fills in the time."""
+    """Return the `executionStats` section. The caller fills in the execution time."""
     return {
         "executionSuccess": True,
         "nReturned": execution.returned,
@@ -55,7 +55,7 @@ def statistics_section(winner: Node, execution: Execution) -> Document:
 
 
 def trial_section(node: Node, execution: Execution, score: float) -> Document:
-    """Return an entry of `allPlansExecution`: what a plan did while it was tried."""
+    """Return one entry of `allPlansExecution`: a plan's statistics during the trial."""
     return {
         "nReturned": execution.found + execution.returned,
         "executionTimeMillisEstimate": 0,
@@ -67,7 +67,7 @@ def trial_section(node: Node, execution: Execution, score: float) -> Document:
 
 
 def stage_statistics(node: Node, stage: Stage) -> Document:
-    """Return the statistics of a node and those below it."""
+    """Return the execution statistics of a node and its descendants."""
     works = max(stage.works, stage.advanced) + int(stage.done)
     document: Document = {"stage": node.stage}
     described = node.describe()
@@ -104,4 +104,4 @@ def _inputs(node: Node, stage: Stage) -> list[Any]:
     if isinstance(node, _WITHOUT_STAGE):
         return [stage_statistics(node.children[0], stage)]
     pairs = zip(node.children, stage.children, strict=True)
-    return [stage_statistics(child, below) for child, below in pairs]
+    return [stage_statistics(child, child_stage) for child, child_stage in pairs]

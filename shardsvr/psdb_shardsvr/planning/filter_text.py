@@ -1,4 +1,4 @@
-"""A filter's tree written back as a document, for `explain`."""
+"""Serialization of a parsed filter tree to a query document, for `explain` and the profiler."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from psdb_query.filters.types import TYPE_NAMES
 
 
 def filter_document(node: tree.Node) -> Document:
-    """Return the filter that a node stands for, in MongoDB's full form (`{a: {$eq: 1}}`)."""
-    return _written(in_normal_order(node))
+    """Return a node as a filter in MongoDB's canonical form, such as `{a: {$eq: 1}}`."""
+    return _serialize(in_normal_order(node))
 
 
-def _written(node: tree.Node) -> Document:
-    return _WRITERS[type(node)](node)
+def _serialize(node: tree.Node) -> Document:
+    return _SERIALIZERS[type(node)](node)
 
 
 def _list(name: str) -> Callable[[Any], Document]:
-    return lambda node: {name: [_written(child) for child in node.children]}
+    return lambda node: {name: [_serialize(child) for child in node.children]}
 
 
 def _and(node: tree.And) -> Document:
     if not node.children:
         return {}
-    return {"$and": [_written(child) for child in node.children]}
+    return {"$and": [_serialize(child) for child in node.children]}
 
 
 def _field(node: Any, condition: Document) -> Document:
@@ -35,7 +35,7 @@ def _field(node: Any, condition: Document) -> Document:
 
 
 def _not(node: tree.Not) -> Document:
-    inner = _written(node.child)
+    inner = _serialize(node.child)
     if len(inner) == 1:
         ((name, condition),) = inner.items()
         if not name.startswith("$") and type(condition) is dict:
@@ -63,7 +63,7 @@ def _type(node: tree.Type) -> Document:
 def _elem_match_value(node: tree.ElemMatchValue) -> Document:
     conditions: Document = {}
     for child in node.children:
-        conditions |= _written(child)
+        conditions |= _serialize(child)
     return _field(node, {"$elemMatch": conditions})
 
 
@@ -86,12 +86,12 @@ def _geometry(name: str) -> Callable[[Any], Document]:
     return write
 
 
-_WRITERS: Final[dict[type, Callable[[Any], Document]]] = {
+_SERIALIZERS: Final[dict[type, Callable[[Any], Document]]] = {
     tree.Always: lambda node: {"$alwaysTrue" if node.value else "$alwaysFalse": 1},
     tree.And: _and,
     tree.Bits: lambda node: _field(node, {node.op: _positions(node)}),
     tree.Compare: lambda node: _field(node, {node.op: node.value}),
-    tree.ElemMatchObject: lambda node: _field(node, {"$elemMatch": _written(node.child)}),
+    tree.ElemMatchObject: lambda node: _field(node, {"$elemMatch": _serialize(node.child)}),
     tree.ElemMatchValue: _elem_match_value,
     tree.Exists: lambda node: _field(node, {"$exists": True}),
     tree.ExprNode: lambda node: {"$expr": node.spec},
@@ -118,7 +118,7 @@ _MASK_BITS_SHOWN: Final = 1 << 16
 
 
 def _positions(node: tree.Bits) -> Any:
-    """Return the positions as MongoDB shows them; a mask that is long is shown as written."""
+    """Return the bit positions as MongoDB lists them, or the original operand if it is long."""
     if node.mask.bit_length() > _MASK_BITS_SHOWN:
         return node.spec
     digits = reversed(f"{node.mask:b}")

@@ -1,9 +1,9 @@
-"""Whether every document that a filter matches is in a partial index.
+"""Predicate implication: whether a query can safely use a partial index.
 
-The filter of a partial index consists of comparisons, `$in`, `$exists: true`, `$type`, `$and`
-and `$or`. A predicate of it holds for a document if one of its index keys lies in the predicate's
-bounds, as long as these are exact; and a document that matches the query has a key in the
-query's bounds. So bounds within bounds is enough.
+A partial index's filter consists of comparisons, `$in`, `$exists: true`, `$type`, `$and` and `$or`.
+If the bounds of such a predicate are exact, it holds for every document that has an index key
+within them. Every document that matches the query has a key within the query's bounds. It is
+therefore sufficient that the query's bounds lie within the predicate's bounds.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from psdb_query.filters import tree
 
 
 def implies(predicates: Predicates, node: tree.Node, collation: Collation | None) -> bool:
-    """Tell whether what matches `predicates` certainly matches `node`."""
+    """Return whether every document that matches `predicates` is known to match `node`."""
     if isinstance(node, tree.And):
         return all(implies(predicates, child, collation) for child in node.children)
     if isinstance(node, tree.Or):
@@ -30,7 +30,7 @@ def implies(predicates: Predicates, node: tree.Node, collation: Collation | None
 def _any_branch_implies(
     predicates: Predicates, node: tree.Node, collation: Collation | None
 ) -> bool:
-    """Tell whether some `$or` of the query implies the node by each of its branches."""
+    """Return whether every branch of some `$or` in the query implies the node."""
     return any(
         isinstance(conjunct, tree.Or)
         and all(implies(Predicates(child, {}), node, collation) for child in conjunct.children)
@@ -46,12 +46,12 @@ def _path_implies(predicates: Predicates, node: tree.Node, collation: Collation 
     for predicate in predicates.by_path.get(path, ()):
         if isinstance(predicate.node, ExprComparison):
             continue
-        found = field_bounds(predicate.node, scope)
+        query_bounds = field_bounds(predicate.node, scope)
         if isinstance(node, tree.Exists):
-            if found.present or not contains(found.intervals, NULL_KEY):
+            if query_bounds.present or not contains(query_bounds.intervals, NULL_KEY):
                 return True
             continue
-        wanted = field_bounds(node, scope)
-        if wanted.exact and is_within(found.intervals, wanted.intervals):
+        required_bounds = field_bounds(node, scope)
+        if required_bounds.exact and is_within(query_bounds.intervals, required_bounds.intervals):
             return True
     return False

@@ -1,6 +1,6 @@
-"""Index filters: which indexes the planner may use for the queries of a shape.
+"""Index filters and query settings, which restrict the indexes for a query shape.
 
-They are set by command, kept in memory, and stand above hints.
+Index filters are set by `planCacheSetFilter`, are kept only in memory, and override hints.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from psdb_base.values import Document
-from psdb_shardsvr.planning.indexes import is_meant
+from psdb_shardsvr.planning.indexes import is_identified_by
 from psdb_shardsvr.planning.query import Advice, Query
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
 from psdb_store.records.collection import Collection
@@ -18,54 +18,53 @@ _FILTERS: Final[WeakKeyDictionary[Collection, dict[Shape, Document]]] = WeakKeyD
 
 
 def filters_of(collection: Collection) -> list[Document]:
-    """Return a collection's filters as `planCacheListFilters` shows them."""
+    """Return a collection's index filters in the format of `planCacheListFilters`."""
     return list(_FILTERS.get(collection, {}).values())
 
 
 def has_filter(collection: Collection, shape: Shape) -> bool:
-    """Tell whether there is a filter for a shape."""
     return shape in _FILTERS.get(collection, {})
 
 
-def set_filter(collection: Collection, shape: Shape, shown: Document) -> None:
-    """Keep a filter, in place of an earlier one for the shape."""
-    _FILTERS.setdefault(collection, {})[shape] = shown
+def set_filter(collection: Collection, shape: Shape, index_filter: Document) -> None:
+    """Store the index filter for a shape, replacing any existing one."""
+    _FILTERS.setdefault(collection, {})[shape] = index_filter
 
 
 def clear_filters(collection: Collection, shape: Shape | None) -> None:
-    """Forget the filter of a shape, or all."""
-    found = _FILTERS.get(collection)
-    if found is None:
+    """Remove the index filter for a shape, or all filters if `shape` is None."""
+    filters = _FILTERS.get(collection)
+    if filters is None:
         return
     if shape is None:
-        found.clear()
+        filters.clear()
     else:
-        found.pop(shape, None)
+        filters.pop(shape, None)
 
 
 def allowed_indexes(query: Query) -> frozenset[str] | None:
-    """Return the names of the indexes that a filter leaves to a query; None without a filter."""
-    found = _FILTERS.get(query.collection)
-    if not found:
+    """Return the names of the indexes that an index filter allows, or None if none applies."""
+    filters = _FILTERS.get(query.collection)
+    if not filters:
         return None
-    shown = found.get(shape_of_query(query))
-    if shown is None:
+    index_filter = filters.get(shape_of_query(query))
+    if index_filter is None:
         return None
-    return _names(query, shown["indexes"])
+    return _names(query, index_filter["indexes"])
 
 
-def take_advice(query: Query) -> None:
-    """Restrict a query to the indexes that the settings of its shape leave it."""
-    advice: Advice = query.hint
-    query.hint, query.settings = advice.hint, advice.settings
-    indexes = advice.indexes.get(query.collection.ns)
+def apply_query_settings(query: Query) -> None:
+    """Restrict a query to the indexes that its query settings allow."""
+    settings_hint: Advice = query.hint
+    query.hint, query.settings = settings_hint.hint, settings_hint.settings
+    indexes = settings_hint.indexes.get(query.collection.ns)
     if indexes is not None:
         query.hint, query.allowed = None, _names(query, indexes)
 
 
-def _names(query: Query, wanted: list[Any]) -> frozenset[str]:
+def _names(query: Query, identifiers: list[Any]) -> frozenset[str]:
     return frozenset(
         index.name
         for index in query.collection.indexes.values()
-        if any(is_meant(index, one) for one in wanted)
+        if any(is_identified_by(index, identifier) for identifier in identifiers)
     )

@@ -1,4 +1,4 @@
-"""Which indexes may serve a query, and as what: fields, hints, sparse, partial, collation."""
+"""Index eligibility and bounds for a query: sparse and partial indexes, collations, hints."""
 
 from __future__ import annotations
 
@@ -26,26 +26,25 @@ from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import component, is_descending
 from psdb_store.records.collection import Collection
 
-PLANNER: Final = "error processing query: planner returned error :: caused by :: "
-"""How the planner's errors begin."""
-SERVING: Final = frozenset(("2d", "2dsphere", "btree", "hashed"))
-"""Kinds of index whose keys are the components of the pattern's fields."""
-PLACES: Final = frozenset(("2d", "2dsphere"))
-"""Kinds of index that hold only documents with a geometry, by the cells it is in."""
+PLANNER_ERROR_PREFIX: Final = "error processing query: planner returned error :: caused by :: "
+"""The prefix of planner error messages."""
+SCANNABLE_KINDS: Final = frozenset(("2d", "2dsphere", "btree", "hashed"))
+"""Index kinds whose keys have one component for each field of the key pattern."""
+GEO_KINDS: Final = frozenset(("2d", "2dsphere"))
+"""Geospatial index kinds. They index only documents that have a geometry, keyed by cell."""
 
 
 class Access(Struct, frozen=True):
-    """One way to use one index for a query.
+    """An index together with the bounds that a query puts on it.
 
     Args:
         index: The index.
-        bounds: What the filter says of it.
-        ranges: The same as ranges of keys.
-        columns: Its fields as ranges see them.
-        exact: Every entry within the bounds belongs to a document that matches.
-        same_collation: It orders strings as the query does.
-        pattern: Its fields as `explain` shows them; those of a wildcard index name the path.
-
+        bounds: The intervals that the filter allows for each field.
+        ranges: The same bounds as ranges of encoded keys.
+        columns: The key encoding of each field.
+        exact: Whether every entry within the bounds belongs to a matching document.
+        same_collation: Whether the index orders strings as the query does.
+        pattern: The key pattern for `explain`; for a wildcard index it names the queried path.
     """
 
     index: Index
@@ -58,12 +57,12 @@ class Access(Struct, frozen=True):
 
     @property
     def is_useful(self) -> bool:
-        """The leading field is bounded, or the index leaves out what cannot match."""
+        """Whether the leading field is bounded or a sparse index omits only non-matches."""
         return self.bounds.is_useful or (self.index.sparse and self.bounds.present)
 
     @property
-    def is_one(self) -> bool:
-        """It leads to one document at most."""
+    def is_unique_lookup(self) -> bool:
+        """Whether the access finds at most one document."""
         return (
             self.index.unique
             and self.index.partial is None
@@ -78,7 +77,7 @@ class Access(Struct, frozen=True):
         ranges: KeyRanges | None = None,
         fields: tuple[FieldBounds, ...] | None = None,
     ) -> nodes.IndexScan:
-        """Return the scan of the whole, or of the part that `ranges` and `fields` describe."""
+        """Return a scan of all the bounds, or of the part that `ranges` and `fields` select."""
         return nodes.IndexScan(
             self.index,
             self.bounds.fields if fields is None else fields,
@@ -89,14 +88,14 @@ class Access(Struct, frozen=True):
 
 
 def ready_indexes(collection: Collection) -> Iterator[Index]:
-    """Yield the indexes that plans may use without being told to."""
+    """Yield the indexes that are fully built and not hidden."""
     for index in collection.indexes.values():
         if not index.hidden and index.ready:
             yield index
 
 
 def usable_indexes(query: Query) -> Iterator[Index]:
-    """Yield the indexes that plans of a query may use: an index filter may leave some out."""
+    """Yield the ready indexes that index filters and query settings allow for a query."""
     allowed = query.allowed
     for index in ready_indexes(query.collection):
         if allowed is None or index.name in allowed:
@@ -106,16 +105,15 @@ def usable_indexes(query: Query) -> Iterator[Index]:
 def access_of(
     query: Query, index: Index, predicates: Predicates, *, forced: bool = False
 ) -> Access | None:
-    """Bound an index by a query; None when it might miss documents that match.
+    """Compute a query's bounds on an index. Return None if a scan could miss matches.
 
     Args:
         query: The query.
         index: The index.
-        predicates: Those of its filter (or of one branch of it).
-        forced: By a hint: a sparse or partial index is used whatever it misses.
-
+        predicates: The predicates of the filter, or of one `$or` branch.
+        forced: Whether a hint forces the index, even if it is sparse or partial and omits matches.
     """
-    if index.kind not in SERVING:
+    if index.kind not in SCANNABLE_KINDS:
         return None
     same = same_collation(index.collation, query.collation)
     if index.partial is not None and not forced:
@@ -124,27 +122,31 @@ def access_of(
     fields = fields_of(index)
     found = index_bounds(predicates, fields, index.collation)
     if not same:
-        found = _without_texts(found)
-    if not forced and (index.sparse or index.kind in PLACES) and not _reaches_all(fields, found):
+        found = _without_collated_bounds(found)
+    if (
+        not forced
+        and (index.sparse or index.kind in GEO_KINDS)
+        and not _indexes_all_matches(fields, found)
+    ):
         return None
-    columns = shape_of(index).columns
+    columns = layout_of(index).columns
     exact = len(found.answered) == len(predicates.conjuncts)
     ranges = key_ranges(found.fields, columns)
     return Access(index, found, ranges, columns, exact, same, index.key_pattern)
 
 
-def _reaches_all(fields: Sequence[IndexField], found: IndexBounds) -> bool:
-    """Tell whether every document that matches has an entry in an index that leaves some out."""
-    places = [part for field, part in zip(fields, found.fields, strict=True) if field.places]
-    return any(part.present for part in places) if places else found.present
+def _indexes_all_matches(fields: Sequence[IndexField], found: IndexBounds) -> bool:
+    """Return whether a sparse or geospatial index has an entry for every matching document."""
+    geo_bounds = [part for field, part in zip(fields, found.fields, strict=True) if field.places]
+    return any(part.present for part in geo_bounds) if geo_bounds else found.present
 
 
 def same_collation(left: Collation | None, right: Collation | None) -> bool:
-    """Tell whether two compiled collations order alike."""
+    """Return whether two compiled collations define the same order."""
     return left is right or (left is not None and left == right)
 
 
-_TEXTS: Final = (
+_COLLATABLE: Final = (
     Interval(
         (order.bracket(order.RANK_STRING)[0], 0),
         (order.bracket(order.RANK_ARRAY)[1], 0),
@@ -152,26 +154,25 @@ _TEXTS: Final = (
         None,
     ),
 )
-"""Everything that strings may be part of: strings, objects, arrays."""
+"""The values that a collation affects: strings, and the objects and arrays that may hold them."""
 
 
-def _without_texts(found: IndexBounds) -> IndexBounds:
-    """Drop bounds that compare strings by an order the index does not have."""
+def _without_collated_bounds(found: IndexBounds) -> IndexBounds:
+    """Drop the bounds that depend on a collation that the index does not have."""
     parts = tuple(
-        bounds.UNBOUNDED if bounds.intersect(part.intervals, _TEXTS) else part
+        bounds.UNBOUNDED if bounds.intersect(part.intervals, _COLLATABLE) else part
         for part in found.fields
     )
     return IndexBounds(parts, frozenset(), found.present)
 
 
-class Shape(Struct, frozen=True):
-    """What an index is, as long as it exists: worked out once.
+class IndexLayout(Struct, frozen=True):
+    """The immutable properties of an index, computed once.
 
     Args:
-        fields: Its fields as bounds see them, while no document has an array there.
-        columns: Its fields as key ranges see them.
-        leading: Its first path.
-
+        fields: The fields for computing bounds, assuming that the index is not multikey.
+        columns: The key encoding of each field.
+        leading: The path of the first field.
     """
 
     fields: tuple[IndexField, ...]
@@ -179,23 +180,22 @@ class Shape(Struct, frozen=True):
     leading: str
 
 
-_SHAPES: Final[WeakKeyDictionary[Index, Shape]] = WeakKeyDictionary()
+_LAYOUTS: Final[WeakKeyDictionary[Index, IndexLayout]] = WeakKeyDictionary()
 
 
-def shape_of(index: Index) -> Shape:
-    """Return the shape of an index."""
-    shape = _SHAPES.get(index)
-    if shape is None:
+def layout_of(index: Index) -> IndexLayout:
+    layout = _LAYOUTS.get(index)
+    if layout is None:
         pattern = index.key_pattern.items()
         fields = tuple(_field(index, name, direction) for name, direction in pattern)
         columns = tuple(_column(direction, index) for _, direction in pattern)
-        shape = _SHAPES[index] = Shape(fields, columns, fields[0].path)
-    return shape
+        layout = _LAYOUTS[index] = IndexLayout(fields, columns, fields[0].path)
+    return layout
 
 
 def fields_of(index: Index) -> tuple[IndexField, ...]:
-    """Return the fields of an index as bounds see them."""
-    fields = shape_of(index).fields
+    """Return the fields of an index for computing bounds, with their multikey masks."""
+    fields = layout_of(index).fields
     if not index.multikey:
         return fields
     masks = masks_of(index)
@@ -216,7 +216,7 @@ def _field(index: Index, name: str, direction: Any) -> IndexField:
 
 
 def masks_of(index: Index) -> tuple[int, ...]:
-    """Return for each field the bits of the path components that are arrays somewhere."""
+    """Return a bit mask per field of the path components that hold an array in any document."""
     masks = []
     for paths in index.multikey_paths.values():
         mask = 0
@@ -237,31 +237,32 @@ def _column(direction: Any, index: Index) -> Column:
 
 
 def hinted_index(collection: Collection, hint: Any) -> Index:
-    """Return the index that a hint names or describes; 2 BadValue when there is none."""
+    """Return the index that a hint identifies. Raises BadValue (2) if there is none."""
     if collection.is_clustered and hint == collection.options["clusteredIndex"].get("name"):
-        hint = {"_id": 1}  # the clustered index has a name of its own
+        hint = {"_id": 1}  # the clustered index can have a custom name
     for index in ready_indexes(collection):
-        if is_meant(index, hint):
+        if is_identified_by(index, hint):
             return index
     raise MongoError(
-        Code.BAD_VALUE, PLANNER + "hint provided does not correspond to an existing index"
+        Code.BAD_VALUE,
+        PLANNER_ERROR_PREFIX + "hint provided does not correspond to an existing index",
     )
 
 
-def is_meant(index: Index, wanted: Any) -> bool:
-    """Tell whether an index is the one of a name or of a key pattern."""
-    if type(wanted) is str:
-        return bool(index.name == wanted)
-    return same_pattern(index.key_pattern, wanted)
+def is_identified_by(index: Index, identifier: Any) -> bool:
+    """Return whether an index has the given name or key pattern."""
+    if type(identifier) is str:
+        return bool(index.name == identifier)
+    return same_pattern(index.key_pattern, identifier)
 
 
-def is_whole(query: Query, index: Index, predicates: Predicates) -> bool:
-    """Tell whether an index has every document that may match."""
+def satisfies_partial_filter(query: Query, index: Index, predicates: Predicates) -> bool:
+    """Return whether an index is not partial, or the query implies its partial filter."""
     return index.partial is None or implies(predicates, index.partial.tree, query.collation)
 
 
 def same_pattern(left: dict[str, Any], right: Any) -> bool:
-    """Tell whether two key patterns have the same fields and directions in the same order."""
+    """Return whether two key patterns have the same fields and directions in the same order."""
     return (
         type(right) is dict
         and list(left) == list(right)
@@ -269,10 +270,10 @@ def same_pattern(left: dict[str, Any], right: Any) -> bool:
     )
 
 
-def natural_direction(order: Any, what: str = "hint") -> int | None:
-    """Return 1 or -1 for `{$natural: …}`, None for other hints and sorts.
+def natural_direction(order: Any, option: str = "hint") -> int | None:
+    """Return 1 or -1 for `{$natural: ...}`, and None for any other hint or sort.
 
-    Raises MongoError 2 for other values, and where other fields stand beside it.
+    Raises BadValue (2) if the value is anything else or the document has other fields.
     """
     if type(order) is not dict or "$natural" not in order:
         return None
@@ -280,6 +281,6 @@ def natural_direction(order: Any, what: str = "hint") -> int | None:
     direction = as_integer(value) if is_number(value) else None
     if len(order) > 1 or direction not in (1, -1):
         raise MongoError(
-            Code.BAD_VALUE, f"$natural {what} cannot be set to a value other than -1 or 1."
+            Code.BAD_VALUE, f"$natural {option} cannot be set to a value other than -1 or 1."
         )
     return direction

@@ -1,4 +1,4 @@
-"""The nodes a plan is made of: what `explain` says of each, and the stage that runs it."""
+"""Query plan nodes. Each node describes itself for `explain` and opens its execution stage."""
 
 from __future__ import annotations
 
@@ -13,36 +13,35 @@ from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
-from psdb_shardsvr.planning import stages, stages_combine, stages_keys
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages import Selector, Stage
+from psdb_shardsvr.planning.stages import combining, count_distinct, scanning
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
 
 
 class Node:
-    """A node of a plan.
+    """The base class of plan nodes.
 
     Attributes:
-        stage: MongoDB's name of the stage.
-        children: Nodes it takes rows from.
-
+        stage: MongoDB's name for the stage.
+        children: The nodes that supply this node's input rows.
     """
 
     stage = ""
     children: tuple[Node, ...] = ()
 
     def describe(self) -> Document:
-        """Return the fields of `explain` that belong to this node alone."""
+        """Return this node's own `explain` fields."""
         return {}
 
     def open(self, query: Query) -> Stage:
-        """Make the stage that runs it, with those below."""
+        """Create the execution stages for this node and its descendants."""
         raise NotImplementedError
 
     def explain(self) -> Document:
-        """Describe the node and those below as in `winningPlan`."""
+        """Describe this node and its descendants in the format of `winningPlan`."""
         document = {"stage": self.stage, **self.describe()}
         inputs = [child.explain() for child in self.children]
         if len(inputs) == 1 and not isinstance(self, Or):
@@ -59,58 +58,53 @@ def _selector(query: Query, *, needed: bool = True) -> Selector | None:
 
 
 def filter_field(residual: tree.Node | None) -> Document:
-    """Return the field of `explain` that shows what is left of a filter."""
+    """Return the `filter` field of `explain` for a residual filter, if there is one."""
     return {} if residual is None else {"filter": filter_document(residual)}
 
 
 class Eof(Node, Struct, frozen=True):
-    """Nothing can match."""
+    """An empty result, for a filter that cannot match."""
 
     stage = "EOF"
 
     def open(self, query: Query) -> Stage:  # noqa: ARG002
-        """Make the empty stage."""
-        return stages.Nothing()
+        return scanning.Empty()
 
 
 class CollectionScan(Node, Struct, frozen=True):
-    """Every document."""
+    """A full collection scan."""
 
     filter: tree.Node | None
     reverse: bool = False
     stage = "COLLSCAN"
 
     def describe(self) -> Document:
-        """Filter and direction."""
         direction = "backward" if self.reverse else "forward"
         return {**filter_field(self.filter), "direction": direction}
 
     def open(self, query: Query) -> Stage:
-        """Make the scan."""
         query.collection.scans += 1
-        return stages.CollectionScan(query.state, _selector(query), reverse=self.reverse)
+        return scanning.CollectionScan(query.state, _selector(query), reverse=self.reverse)
 
 
 class IdLookup(Node, Struct, frozen=True):
-    """One document by its `_id`."""
+    """A point lookup by `_id`."""
 
     key: bytes
     stage: str = "IDHACK"
 
     def describe(self) -> Document:
-        """Show the index."""
         if self.stage == "IDHACK":
             return {}
         return {"keyPattern": "{ _id: 1 }", "indexName": "_id_"}
 
     def open(self, query: Query) -> Stage:
-        """Make the look-up."""
-        whole = isinstance(query.filter.tree, tree.Compare)
-        return stages.IdLookup(query.state, self.key, _selector(query, needed=not whole))
+        is_id_only = isinstance(query.filter.tree, tree.Compare)
+        return scanning.IdLookup(query.state, self.key, _selector(query, needed=not is_id_only))
 
 
 class IndexScan(Node, Struct, frozen=True):
-    """Entries of an index within bounds."""
+    """A scan of the index entries within bounds."""
 
     index: Index
     fields: tuple[FieldBounds, ...]
@@ -120,27 +114,25 @@ class IndexScan(Node, Struct, frozen=True):
     stage = "IXSCAN"
 
     def describe(self) -> Document:
-        """Show the index and its bounds."""
         document = index_fields(self.index, self.pattern)
         document["direction"] = "backward" if self.reverse else "forward"
         document["indexBounds"] = bounds_document(self.pattern, self.fields, reverse=self.reverse)
         return document
 
     def open(self, query: Query) -> Stage:
-        """Make the scan."""
-        return stages.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
+        return scanning.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
 
 
 def index_fields(index: Index, pattern: dict[str, Any]) -> Document:
-    """Describe an index as `explain` does."""
+    """Return the `explain` fields that describe an index."""
     spec = index.spec
     document: Document = {"keyPattern": dict(pattern), "indexName": index.name}
     if "collation" in spec:
         document["collation"] = spec["collation"]
-    known = index.multikey_paths
+    multikey_paths = index.multikey_paths
     document |= {
         "isMultiKey": index.multikey,
-        "multiKeyPaths": {name: known.get(name, []) for name in pattern},
+        "multiKeyPaths": {name: multikey_paths.get(name, []) for name in pattern},
         "isUnique": index.unique,
         "isSparse": index.sparse,
         "isPartial": index.partial is not None,
@@ -152,7 +144,7 @@ def index_fields(index: Index, pattern: dict[str, Any]) -> Document:
 def bounds_document(
     pattern: dict[str, Any], fields: tuple[FieldBounds, ...], *, reverse: bool
 ) -> Document:
-    """Show the bounds of each field in the direction of the scan."""
+    """Return `indexBounds`: each field's intervals in scan order."""
     return {
         name: bounds_text(part, descending=is_descending(direction) != reverse)
         for (name, direction), part in zip(pattern.items(), fields, strict=True)
@@ -160,7 +152,7 @@ def bounds_document(
 
 
 class GeoNear(Node, Struct, frozen=True):
-    """Documents by their distance from a point, the nearest first."""
+    """A nearest-neighbor search, which returns documents by increasing distance."""
 
     index: Index
     filter: tree.Node | None
@@ -168,7 +160,6 @@ class GeoNear(Node, Struct, frozen=True):
     stage: str = "GEO_NEAR_2DSPHERE"
 
     def describe(self) -> Document:
-        """Show the index and what the documents have to match."""
         return {
             **filter_field(self.filter),
             "keyPattern": dict(self.index.key_pattern),
@@ -177,15 +168,14 @@ class GeoNear(Node, Struct, frozen=True):
         }
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
         return self.start(query)
 
 
 class Fetch(Node, Struct, frozen=True):
-    """Records of index entries.
+    """Fetches the record of each index entry and applies the filter.
 
-    `checked` is False where every entry belongs to a document that matches, as long as none of
-    the indexes meets its first array.
+    `checked` is False if the bounds alone guarantee a match. The filter is then skipped, unless one
+    of the indexes becomes multikey during execution.
     """
 
     child: Node
@@ -196,16 +186,13 @@ class Fetch(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show what the index does not answer."""
         return filter_field(self.filter)
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
-        return stages.Fetch(
+        return scanning.Fetch(
             self.child.open(query),
             query.state,
             _selector(query),
@@ -214,10 +201,10 @@ class Fetch(Node, Struct, frozen=True):
 
 
 class Covered(Node, Struct, frozen=True):
-    """A projection that an index answers alone.
+    """A covered projection.
 
-    The records are still taken, for the keys do not tell an int from a double; but no document
-    is examined.
+    The stage still reads the records, because index keys do not distinguish an int from a double,
+    but it does not count them as examined documents.
     """
 
     child: Node
@@ -226,52 +213,45 @@ class Covered(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show the projection."""
         return {"transformBy": self.spec}
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
-        return stages.Covered(self.child.open(query), query.state)
+        return scanning.Covered(self.child.open(query), query.state)
 
 
 class Or(Node, Struct, frozen=True):
-    """The union of several nodes."""
+    """The deduplicated union of several nodes."""
 
     parts: tuple[Node, ...]
     stage = "OR"
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The branches."""
         return self.parts
 
     def open(self, query: Query) -> Stage:
-        """Make the union."""
-        return stages_combine.Union(*(part.open(query) for part in self.parts))
+        return combining.Union(*(part.open(query) for part in self.parts))
 
 
 class Subplan(Node, Struct, frozen=True):
-    """A filter that is an `$or`, whose branches were planned one by one."""
+    """A top-level `$or` whose branches were planned separately. It has no stage of its own."""
 
     child: Node
     stage = "SUBPLAN"
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def open(self, query: Query) -> Stage:
-        """Make what stands below: this node does nothing itself."""
         return self.child.open(query)
 
 
 class SortMerge(Node, Struct, frozen=True):
-    """Scans of one index, each with its leading fields fixed, merged into the sort's order."""
+    """A merge, in sort order, of scans of one index that each fix the leading fields."""
 
     scans: tuple[IndexScan, ...]
     descending: tuple[bool, ...]
@@ -281,16 +261,13 @@ class SortMerge(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The scans."""
         return self.scans
 
     def describe(self) -> Document:
-        """Show the order."""
         return {"sortPattern": self.sort}
 
     def open(self, query: Query) -> Stage:
-        """Make the merge."""
-        return stages_combine.MergeSorted(
+        return combining.MergeSorted(
             [scan.open(query) for scan in self.scans],
             self.descending,
             self.fixed,
@@ -299,7 +276,7 @@ class SortMerge(Node, Struct, frozen=True):
 
 
 class Sort(Node, Struct, frozen=True):
-    """All rows in order."""
+    """A blocking sort."""
 
     child: Node
     pattern: Document
@@ -309,20 +286,17 @@ class Sort(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Order and limits."""
         document: Document = {"sortPattern": self.pattern, "memLimit": self.memory_bytes}
         if self.limit is not None:
             document["limitAmount"] = self.limit
         return document | {"type": "simple"}
 
     def open(self, query: Query) -> Stage:
-        """Make the sort."""
         assert query.sort is not None
-        return stages_combine.Sort(
+        return combining.Sort(
             self.child.open(query),
             query.state,
             query.sort,
@@ -335,7 +309,7 @@ class Sort(Node, Struct, frozen=True):
 
 
 class Skip(Node, Struct, frozen=True):
-    """All but the first rows."""
+    """Discards the first `count` rows."""
 
     child: Node
     count: int
@@ -343,20 +317,17 @@ class Skip(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show the count."""
         return {"skipAmount": self.count}
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
-        return stages_combine.Skip(self.child.open(query), self.count)
+        return combining.Skip(self.child.open(query), self.count)
 
 
 class Limit(Node, Struct, frozen=True):
-    """The first rows only."""
+    """Returns only the first `count` rows."""
 
     child: Node
     count: int
@@ -364,21 +335,18 @@ class Limit(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show the count."""
         return {"limitAmount": self.count}
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
         needed = query.needed or self.count
-        return stages_combine.Limit(self.child.open(query), self.count, needed)
+        return combining.Limit(self.child.open(query), self.count, needed)
 
 
 class Project(Node, Struct, frozen=True):
-    """What becomes of each record; the caller does it, so the stage is the child's."""
+    """A projection. The caller applies it, so this node has no stage of its own."""
 
     child: Node
     spec: Document
@@ -386,47 +354,41 @@ class Project(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show the projection."""
         return {"transformBy": self.spec}
 
     def open(self, query: Query) -> Stage:
-        """Make the child's stage."""
         return self.child.open(query)
 
 
 class Count(Node, Struct, frozen=True):
-    """The number of rows."""
+    """A count of the child's rows, which the caller performs."""
 
     child: Node
     stage = "COUNT"
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def open(self, query: Query) -> Stage:
-        """Make the child's stage, whose rows are counted."""
         return self.child.open(query)
 
 
 class FastCount(Node, Struct, frozen=True):
-    """The number of all documents, which is known."""
+    """A count of a whole collection, taken from its metadata."""
 
     number: int
     stage = "RECORD_STORE_FAST_COUNT"
 
     def open(self, query: Query) -> Stage:  # noqa: ARG002
-        """Make the empty stage."""
-        return stages.Nothing()
+        return scanning.Empty()
 
 
 class CountScan(Node, Struct, frozen=True):
-    """Entries within bounds, of which only the number is wanted."""
+    """An index scan whose entries are only counted."""
 
     index: Index
     bounds: IndexBounds
@@ -434,7 +396,6 @@ class CountScan(Node, Struct, frozen=True):
     stage = "COUNT_SCAN"
 
     def describe(self) -> Document:
-        """Show the index and its bounds."""
         document = index_fields(self.index, self.index.key_pattern)
         document["indexBounds"] = bounds_document(
             self.index.key_pattern, self.bounds.fields, reverse=False
@@ -442,12 +403,11 @@ class CountScan(Node, Struct, frozen=True):
         return document
 
     def open(self, query: Query) -> Stage:
-        """Make the scan."""
-        return stages_keys.CountKeys(query.state, self.index, self.ranges)
+        return count_distinct.CountKeys(query.state, self.index, self.ranges)
 
 
 class DistinctScan(Node, Struct, frozen=True):
-    """One entry for each value of a component."""
+    """An index scan that returns one entry for each distinct value of a field."""
 
     index: Index
     bounds: IndexBounds
@@ -456,7 +416,6 @@ class DistinctScan(Node, Struct, frozen=True):
     stage = "DISTINCT_SCAN"
 
     def describe(self) -> Document:
-        """Show the index and its bounds."""
         document = index_fields(self.index, self.index.key_pattern)
         document["direction"] = "forward"
         document["indexBounds"] = bounds_document(
@@ -465,5 +424,4 @@ class DistinctScan(Node, Struct, frozen=True):
         return document
 
     def open(self, query: Query) -> Stage:
-        """Make the scan."""
-        return stages_keys.DistinctKeys(query.state, self.index, self.ranges, self.descending)
+        return count_distinct.DistinctKeys(query.state, self.index, self.ranges, self.descending)

@@ -1,4 +1,4 @@
-"""A plan: how a query is answered, and what `explain` tells of it."""
+"""The planner's result: the winning plan, which can be executed or explained."""
 
 from __future__ import annotations
 
@@ -7,21 +7,20 @@ from typing import Final
 from psdb_base.values import Document
 from psdb_shardsvr.planning import cardinality, explain
 from psdb_shardsvr.planning.execution import Execution
+from psdb_shardsvr.planning.multi_planner import Outcome
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.trial import Outcome
 
 
 class Plan:
-    """How a query is answered.
+    """A query with its chosen plan.
 
     Attributes:
         query: The query.
-        winner: The plan chosen.
-
+        winner: The root node of the winning plan.
     """
 
-    __slots__ = ("_outcome", "_plans", "_warm", "query", "winner")
+    __slots__ = ("_outcome", "_plans", "_trial_execution", "query", "winner")
 
     def __init__(
         self,
@@ -34,27 +33,26 @@ class Plan:
         self.winner = winner
         self._plans = plans or []
         self._outcome = outcome
-        self._warm = None if outcome is None else outcome.execution
+        self._trial_execution = None if outcome is None else outcome.execution
 
     @property
     def sorted_by_index(self) -> bool:
-        """The order that was asked for comes from an index, without a sort."""
+        """Whether an index provides the requested order, so that no blocking sort is needed."""
         return self.query.sort is not None and not cardinality.has_sort(self.winner)
 
     def open(self) -> Execution:
-        """Begin to run the plan; the first run goes on from where a trial left it."""
-        warm, self._warm = self._warm, None
-        count_use(self.winner)
-        return Execution(self.query, self.winner) if warm is None else warm
+        """Start an execution. The first call resumes the execution that won the trial, if any."""
+        resumed, self._trial_execution = self._trial_execution, None
+        count_index_accesses(self.winner)
+        return Execution(self.query, self.winner) if resumed is None else resumed
 
     def explain(self, verbosity: str, execution: Execution | None = None) -> Document:
-        """Describe the plan as MongoDB's `explain` does.
+        """Describe the plan in the format of MongoDB's `explain`.
 
         Args:
             verbosity: `queryPlanner`, `executionStats` or `allPlansExecution`.
-            execution: A run of this plan, finished, for all but the first verbosity; made and
-                run to its end when it is not given.
-
+            execution: A finished execution of this plan. If it is omitted and the verbosity needs
+                statistics, the plan is run to completion.
         """
         trials = [] if self._outcome is None else self._outcome.trials
         rejected = [node for node in self._plans if node is not self.winner]
@@ -83,10 +81,10 @@ class Plan:
 _BATCH: Final = 1024
 
 
-def count_use(node: Node) -> None:
-    """Count a use of every index of a plan, for `$indexStats`."""
+def count_index_accesses(node: Node) -> None:
+    """Increment the `$indexStats` access counter of every index in a plan."""
     index = getattr(node, "index", None)
     if index is not None:
         index.accesses += 1
     for child in node.children:
-        count_use(child)
+        count_index_accesses(child)

@@ -1,8 +1,8 @@
-"""Which plan won for queries of the same shape, so that not every query holds a trial.
+"""The plan cache: remembers the winning plan for each query shape, to avoid repeated trials.
 
-The shape of a query is what is left without its constants. An entry is a hint, not a promise:
-the plan is run for a few times the work it won with, and when that is not enough, all plans are
-tried again. What is explained neither takes a plan from here nor leaves one (manual: "explain").
+A query's shape is the query without its constants. A cached plan is not trusted blindly: it gets a
+small multiple of the work that it needed to win, and the query is replanned if that is not enough.
+As in MongoDB, `explain` neither reads nor writes the cache.
 """
 
 from __future__ import annotations
@@ -21,22 +21,21 @@ from psdb_shardsvr.planning.shapes import Shape, shape_of_query
 from psdb_store.records.collection import Collection
 
 ENTRIES_MAX: Final = 512
-"""Shapes kept for one collection."""
-PATIENCE: Final = 3
+"""The maximum number of cached shapes per collection."""
+REPLAN_FACTOR: Final = 3
 SLACK: Final = 64
-"""A plan from the cache may work three times as much as when it won, but not much more."""
+"""A cached plan may do `REPLAN_FACTOR` times its original work, and at most this much extra."""
 
 
 @dataclass(slots=True)
 class Entry:
-    """A plan that won.
+    """A cached winning plan.
 
     Args:
-        number: Its place among the candidates.
-        work: Keys and documents it looked at until it had won.
-        story: How it won, as `$planCacheStats` shows it.
-        is_active: It has served a second query of its shape.
-
+        number: The plan's position among the candidates.
+        work: The keys and documents that it examined to win the trial.
+        story: The trial statistics that `$planCacheStats` reports.
+        is_active: Whether a second query of the same shape has used the entry.
     """
 
     number: int
@@ -46,12 +45,12 @@ class Entry:
 
     @property
     def allowance(self) -> int:
-        """How much work the plan may do before all are tried again."""
-        return min(self.work * PATIENCE, self.work + SLACK)
+        """The work that the plan may do before the query is replanned."""
+        return min(self.work * REPLAN_FACTOR, self.work + SLACK)
 
 
 class Cache:
-    """The entries of one collection, the least recently used first."""
+    """The LRU plan cache of one collection."""
 
     __slots__ = ("_entries", "_indexes")
 
@@ -60,7 +59,7 @@ class Cache:
         self._indexes: Shape = ()
 
     def find(self, collection: Collection, shape: Shape) -> Entry | None:
-        """Return the entry of a shape; a change of the indexes has emptied the cache."""
+        """Return the entry for a shape. Clears the cache first if the indexes have changed."""
         indexes = tuple(
             (index.name, index.hidden, index.multikey) for index in collection.indexes.values()
         )
@@ -73,18 +72,18 @@ class Cache:
             self._entries.move_to_end(shape)
         return entry
 
-    def keep(self, shape: Shape, entry: Entry) -> None:
-        """Note the winner of a trial."""
+    def add(self, shape: Shape, entry: Entry) -> None:
+        """Cache the winner of a trial, evicting the least recently used entry if necessary."""
         self._entries[shape] = entry
         if len(self._entries) > ENTRIES_MAX:
             self._entries.popitem(last=False)
 
-    def forget(self, shape: Shape) -> None:
-        """Drop an entry that did not hold."""
+    def evict(self, shape: Shape) -> None:
+        """Evict an entry whose plan did not perform as expected."""
         self._entries.pop(shape, None)
 
     def clear(self, shape: Shape | None = None) -> None:
-        """Drop all entries, or those of the queries of one shape."""
+        """Remove the entries for one query shape, or all entries."""
         if shape is None:
             self._entries.clear()
             return
@@ -99,25 +98,25 @@ class Cache:
         return len(self._entries)
 
 
-_ASIDE: Final[ContextVar[bool]] = ContextVar("_ASIDE", default=False)
+_BYPASSED: Final[ContextVar[bool]] = ContextVar("_BYPASSED", default=False)
 
 
 @contextmanager
 def put_aside() -> Iterator[None]:
-    """Let every plan that is made meanwhile, without an await, be chosen by trial."""
-    token = _ASIDE.set(True)
+    """Bypass the plan cache within the block. The block must not contain an `await`."""
+    token = _BYPASSED.set(True)
     try:
         yield
     finally:
-        _ASIDE.reset(token)
+        _BYPASSED.reset(token)
 
 
 _CACHES: Final[WeakKeyDictionary[Collection, Cache]] = WeakKeyDictionary()
 
 
 def cache_of(collection: Collection) -> Cache:
-    """Return the cache of a collection, an empty one where it is put aside."""
-    if _ASIDE.get():
+    """Return a collection's plan cache, or a temporary empty one while caching is bypassed."""
+    if _BYPASSED.get():
         return Cache()
     cache = _CACHES.get(collection)
     if cache is None:
@@ -126,7 +125,7 @@ def cache_of(collection: Collection) -> Cache:
 
 
 def cache_key(query: Query, plans: int) -> Shape:
-    """Return what queries share that one plan may serve: the shape, and how it is asked."""
+    """Return a query's cache key: its shape plus the other options that affect the plan."""
     return (
         shape_of_query(query),
         repr(query.hint) if query.settings is None else repr(query.settings),

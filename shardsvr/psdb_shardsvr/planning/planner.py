@@ -1,4 +1,4 @@
-"""`plan_query`: from a query to the plan that answers it."""
+"""The entry point of the query planner."""
 
 from __future__ import annotations
 
@@ -7,28 +7,35 @@ from typing import Final
 
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
-from psdb_shardsvr.planning import access, clustered, hints, keys_only, nodes, required_index
-from psdb_shardsvr.planning.access import Candidate
-from psdb_shardsvr.planning.index_filters import allowed_indexes, take_advice
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.access_paths import (
+    clustered,
+    enumeration,
+    hints,
+    index_only,
+    required_index,
+)
+from psdb_shardsvr.planning.access_paths.enumeration import Candidate
+from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_settings
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.javascript import ScriptedPlan
+from psdb_shardsvr.planning.multi_planner import choose
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Advice, Query
-from psdb_shardsvr.planning.trial import choose
 
 
 def plan_query(query: Query) -> Plan:
-    """Choose how a query is answered.
+    """Choose the plan for a query.
 
     Raises:
-        MongoError: 2 BadValue (no such index), 291 NoQueryExecutionPlans and others.
-
+        MongoError: BadValue (2) for a hint that matches no index, NoQueryExecutionPlans (291), and
+            others.
     """
     if query.filter.is_scripted:
         return _scripted(query)
     if type(query.hint) is Advice:
-        take_advice(query)
+        apply_query_settings(query)
     if query.allowed is None:
         query.allowed = allowed_indexes(query)
     key = _id_key(query)
@@ -45,14 +52,17 @@ def plan_query(query: Query) -> Plan:
     def skips() -> list[Node]:
         if not may_skip:
             return []
-        return [_finish(query, candidate) for candidate in access.skipping(query, predicates)]
+        return [
+            _finish(query, candidate)
+            for candidate in enumeration.skip_scan_candidates(query, predicates)
+        ]
 
     outcome = choose(query, plans, skips)
     return Plan(query, plans[outcome.number], plans, outcome)
 
 
 def whole_count(plan: Plan) -> Plan:
-    """Return, for a count's plan that looks at all documents, the one that knows their number."""
+    """Replace the plan of an unfiltered count with one that reads the collection's size."""
     return Plan(plan.query, nodes.FastCount(plan.query.collection.count))
 
 
@@ -71,17 +81,17 @@ def _scripted(query: Query) -> Plan:
 
 
 def _is_express(query: Query) -> bool:
-    """Tell whether one look-up is all there is to do, but for a projection by the caller."""
+    """Return whether the plan needs only the lookup and a projection applied by the caller."""
     return not (query.count or query.distinct is not None or query.skip or query.sort is not None)
 
 
 def express_stage(query: Query) -> str:
-    """Return MongoDB's name of a look-up by `_id`."""
+    """Return MongoDB's stage name for a lookup by `_id`."""
     return "EXPRESS_CLUSTERED_IXSCAN" if query.collection.is_clustered else "EXPRESS_IXSCAN"
 
 
 def _id_key(query: Query) -> bytes | None:
-    """Return the `_id` key that a query asks for, None when it is another kind of query."""
+    """Return the key for an `_id` equality query, or None for any other query."""
     node = query.filter.tree
     if isinstance(node, tree.And) and len(node.children) == 2:
         if isinstance(node.children[1], tree.Guard):
@@ -91,77 +101,80 @@ def _id_key(query: Query) -> bytes | None:
     if query.hint is not None or query.min is not None or query.max is not None:
         return None
     collection = query.collection
-    if type(node.value) in _NOT_ONE or collection.is_timeseries:
+    if type(node.value) in _NON_POINT_TYPES or collection.is_timeseries:
         return None
     if not same_collation(collection.collation, query.collation):
         return None
     return collection.id_key(node.value)
 
 
-_NOT_ONE: Final = (list, type(None))
-"""Types that an equality may find inside arrays or in missing fields."""
+_NON_POINT_TYPES: Final = (list, type(None))
+"""Types for which equality also matches array elements or missing fields."""
 
 
 def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], bool]:
-    """Return the likely plans, and whether skips through other indexes are worth a thought."""
-    given = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
-    if given is not None:
-        return given, False
+    """Return the primary candidates, and whether skip scans are worth considering as well."""
+    forced = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
+    if forced is not None:
+        return forced, False
     if any(isinstance(node, tree.Always) and not node.value for node in predicates.conjuncts):
         return [Candidate(nodes.Eof(), sorted=True)], False
     if query.count or query.distinct is not None:
-        direct = keys_only.candidate(query, predicates)
-        if direct is not None:
-            return [direct], False
-    found = access.candidates(query, predicates)
+        index_only_plan = index_only.candidate(query, predicates)
+        if index_only_plan is not None:
+            return [index_only_plan], False
+    found = enumeration.candidates(query, predicates)
     for candidate in found:
-        if candidate.access is not None and candidate.access.is_one:
+        if candidate.access is not None and candidate.access.is_unique_lookup:
             return [candidate], False
     if not found:
-        # The plain scan competes with skips only, as MongoDB has it.
-        return [*access.skipping(query, predicates), scan_candidate(predicates)], False
-    return found, access.may_skip(query, predicates)
+        # As in MongoDB, a collection scan competes only with skip scans.
+        return [
+            *enumeration.skip_scan_candidates(query, predicates),
+            scan_candidate(predicates),
+        ], False
+    return found, enumeration.may_skip(query, predicates)
 
 
 def scan_candidate(predicates: Predicates) -> Candidate:
-    """Return the plan that looks at every document."""
-    return Candidate(nodes.CollectionScan(access.residual_of(predicates, frozenset())))
+    """Return the candidate that scans the whole collection."""
+    return Candidate(nodes.CollectionScan(enumeration.residual_of(predicates, frozenset())))
 
 
 def _finish(query: Query, candidate: Candidate) -> Node:
-    """Put sort, skip, projection and limit above what finds the documents."""
+    """Add sort, skip, projection and limit nodes on top of an access path."""
     if query.collection.is_clustered:
-        candidate = clustered.adapted(query, candidate)
+        candidate = clustered.adapt(query, candidate)
     node = candidate.node
     if query.count:
-        return nodes.Count(_cut(query, node))
-    covered = keys_only.covered(query, candidate)
+        return nodes.Count(_skip_project_limit(query, node))
+    covered = index_only.covered(query, candidate)
     if covered is not None:
-        return _limited(query, _skipped(query, covered))
+        return _with_limit(query, _with_skip(query, covered))
     if query.sort is not None and not candidate.sorted:
         node = nodes.Sort(node, query.sort.spec, query.needed, query.sort_memory_bytes)
-        return _projected(query, _skipped(query, node))
-    return _cut(query, node)
+        return _with_projection(query, _with_skip(query, node))
+    return _skip_project_limit(query, node)
 
 
-def _cut(query: Query, node: Node) -> Node:
-    return _limited(query, _projected(query, _skipped(query, node)))
+def _skip_project_limit(query: Query, node: Node) -> Node:
+    return _with_limit(query, _with_projection(query, _with_skip(query, node)))
 
 
-def _skipped(query: Query, node: Node) -> Node:
+def _with_skip(query: Query, node: Node) -> Node:
     return nodes.Skip(node, query.skip) if query.skip else node
 
 
-def _limited(query: Query, node: Node) -> Node:
+def _with_limit(query: Query, node: Node) -> Node:
     return node if query.limit is None else nodes.Limit(node, query.limit)
 
 
-def _projected(query: Query, node: Node) -> Node:
+def _with_projection(query: Query, node: Node) -> Node:
     projection = query.projection
     if projection is None or projection.is_identity:
         return node
     if query.distinct is not None and isinstance(node, nodes.Project):
-        return node  # a distinct scan shows nothing but its values
-    simple = keys_only.is_simple(projection)
+        return node  # a distinct scan already has its projection
+    simple = index_only.is_simple(projection)
     stage = "PROJECTION_SIMPLE" if simple else "PROJECTION_DEFAULT"
     return nodes.Project(node, projection.spec, stage)

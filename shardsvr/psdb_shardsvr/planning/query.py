@@ -1,4 +1,4 @@
-"""What the planner is asked: one query with everything that may shape its plan."""
+"""The planner's input: a compiled query and all options that can affect its plan."""
 
 from __future__ import annotations
 
@@ -18,13 +18,12 @@ from psdb_store.records.states import State
 
 
 class Advice(Struct, frozen=True):
-    """What stands in a query's hint when there are settings for its shape.
+    """The value of `Query.hint` when query settings exist for the query's shape.
 
     Args:
-        settings: The settings, for `explain`.
-        hint: The hint of the command itself, for collections that the settings do not name.
-        indexes: Names, key patterns and `$natural` that are allowed, by namespace.
-
+        settings: The query settings, for `explain`.
+        hint: The command's own hint, used for collections that the settings do not name.
+        indexes: The allowed index names, key patterns and `$natural` hints, by namespace.
     """
 
     settings: Document
@@ -37,26 +36,26 @@ class Query:
     """A query over one collection.
 
     Args:
-        state: What is read: a collection as it is now, or as it is to be seen.
-        filter: Which documents.
-        env: Runtime variables.
-        sort: In which order, None for any.
-        projection: What the caller makes of the records; the planner only looks for covering.
-        hint: Index name, key pattern or `{$natural: ±1}`.
-        skip, limit: Counts of documents; limit None is all.
-        collation: The compiled collation that the filter and the sort use.
-        min, max: Bounds in the hinted index as documents, lower inclusive, upper exclusive.
-        count: Only the number of documents is wanted: rows of the execution may be anything.
-        distinct: Only the values of this field are wanted: documents that would show no new one
-            may be left out.
-        meta: The caller wants the metadata of the records (scores); see `Execution.meta`.
-        allowed: Names of the indexes that an index filter or query settings leave; None for all.
-        sort_memory_bytes: What a sort in memory may hold; beyond it the run raises
-            `SortOverflowError` before it has given anything.
-        bounds_memory: False lets a sort hold more, to be explained.
-        settings: The settings of the query's shape, if there are any.
-        shown: The filter's tree as it was asked, where `filter` has been made to test `$text`.
-
+        state: The data to read: the collection's latest state or a snapshot of it.
+        filter: The compiled filter.
+        env: The runtime variables.
+        sort: The sort order, or None for any order.
+        projection: The projection. The caller applies it; the planner uses it to find covered
+            plans.
+        hint: An index name, a key pattern or `{$natural: ±1}`.
+        skip, limit: Document counts. A limit of None means no limit.
+        collation: The compiled collation of the filter and the sort.
+        min, max: Inclusive lower and exclusive upper bounds in the hinted index.
+        count: Whether only the number of matches is needed. The rows may then be of any type.
+        distinct: The field whose distinct values are needed. The plan may omit documents that
+            contribute no new value.
+        meta: Whether the caller needs record metadata (scores); see `Execution.meta`.
+        original_tree: The filter tree as submitted, if `filter` was rewritten to evaluate `$text`.
+        allowed: The index names that an index filter or query settings allow, or None for all.
+        sort_memory_bytes: The memory limit of a blocking sort. Exceeding it raises
+            `SortOverflowError` before any row is returned.
+        bounds_memory: Whether that limit is enforced. `explain` turns it off.
+        settings: The query settings for the query's shape, if any.
     """
 
     state: State
@@ -73,7 +72,7 @@ class Query:
     count: bool = False
     distinct: str | None = None
     meta: bool = False
-    shown: tree.Node | None = None
+    original_tree: tree.Node | None = None
     allowed: frozenset[str] | None = None
     sort_memory_bytes: int = SORT_MEMORY_BYTES_MAX
     bounds_memory: bool = True
@@ -81,14 +80,14 @@ class Query:
     collection: Collection = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
-        """Keep the collection at hand: its indexes and options are those of every state."""
+        """Cache the collection, whose indexes and options are shared by all its snapshots."""
         self.collection = self.state.collection
         if self.sort is not None and not self.sort.parts:
             self.sort = None
 
     @property
     def needs_meta(self) -> bool:
-        """Whether scores have to be known."""
+        """Whether the caller, the sort or the projection needs scores."""
         return (
             self.meta
             or (self.sort is not None and self.sort.needs_meta)
@@ -97,5 +96,5 @@ class Query:
 
     @property
     def needed(self) -> int | None:
-        """How many documents have to be found before skip and limit have all they want."""
+        """The number of matches needed to satisfy skip and limit, or None without a limit."""
         return None if self.limit is None else self.limit + self.skip

@@ -1,7 +1,7 @@
-"""The shape of a query: what is left of it without its constants, and hashes that name it.
+"""Query shapes (a query without its constants) and their hashes.
 
-Queries of one shape share a plan in the cache and an index filter. `planCacheShapeHash` names
-the shape, `planCacheKey` the shape together with the indexes that may serve it.
+Queries with the same shape share a plan cache entry and an index filter. `planCacheShapeHash`
+identifies the shape; `planCacheKey` identifies the shape together with the available indexes.
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ Shape: TypeAlias = tuple[Any, ...]
 def shape_of(
     node: tree.Node, sort: Sorter | None, projection: Projection | None, collation: Any
 ) -> Shape:
-    """Return the shape of a filter with its order, projection and collation."""
+    """Return the shape of a filter with its sort, projection and collation."""
     order = None if sort is None or not sort.parts else tuple(sort.spec.items())
     fields = None if projection is None or projection.is_identity else projection.spec
     return (filter_shape(node), repr(order), repr(fields), repr(collation))
 
 
 def shape_of_query(query: Query) -> Shape:
-    """Return the shape of a query."""
-    return shape_of(query.shown or query.filter.tree, query.sort, query.projection, query.collation)
+    return shape_of(
+        query.original_tree or query.filter.tree, query.sort, query.projection, query.collation
+    )
 
 
 def filter_shape(node: tree.Node) -> Shape:
@@ -46,12 +47,12 @@ def filter_shape(node: tree.Node) -> Shape:
 
 
 def hash_text(value: Any) -> str:
-    """Return a hash of 32 bits in hexadecimal digits."""
+    """Return a 32-bit hash in hexadecimal."""
     return f"{zlib.crc32(repr(value).encode()):08X}"
 
 
 def key_text(shape: Shape, collection: Collection) -> str:
-    """Return the hash of a shape and of what the indexes make of it."""
+    """Return `planCacheKey`: the hash of a shape and the collection's visible indexes."""
     indexes = [
         (index.name, list(index.key_pattern.items()), index.sparse, index.partial is not None)
         for index in collection.indexes.values()

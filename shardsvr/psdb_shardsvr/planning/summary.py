@@ -1,4 +1,4 @@
-"""`planSummary`: a plan in a few words, for the profiler, the slow-query log and `currentOp`."""
+"""The `planSummary` string of the profiler, the slow query log and `currentOp`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from psdb_shardsvr.planning.nodes import IdLookup, Node
 
 
 def plan_summary(node: Node) -> str:
-    """Return the leaves of a plan, those over an index with its key pattern."""
+    """List the leaf stages of a plan, with the key pattern of each index."""
     found = list(dict.fromkeys(_leaves(node)))
     return ", ".join(found)
 

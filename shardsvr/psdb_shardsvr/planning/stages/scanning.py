@@ -1,9 +1,10 @@
-"""The executing stages of a plan: small machines that are pulled for rows.
+"""The `Stage` interface and the stages that read data: scans, `_id` lookup and fetch.
 
-`pull(want)` does about `want` steps of work (keys or documents looked at) and returns the rows
-that came of it, maybe none; `done` tells that nothing more will come. Nothing is held between
-two pulls but positions and numbers of records, so writes may happen in between: a row is the
-latest version at the time of the pull. Rows of index stages are `(key, rid)`, of others records.
+Stages are pull-based iterators. `pull(want)` does about `want` units of work (keys or documents
+examined) and returns the resulting rows, possibly none. `done` is set when no more rows will
+follow. Between pulls a stage holds only positions and record ids, so writes may happen in between;
+each row is the latest version at the time of its pull. Index stages produce `(key, rid)` pairs, and
+all other stages produce records.
 """
 
 from __future__ import annotations
@@ -22,20 +23,19 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
-_BLOCKS_FROM: Final = 1000
-"""So many documents make a scan long enough to keep columns for the next one."""
+_BLOCK_SCAN_MIN_DOCUMENTS: Final = 1000
+"""The minimum collection size at which a scan caches columns for later scans."""
 
 
 class Stage:
-    """A stage with the counters that `explain` shows.
+    """The base class of execution stages, with the counters that `explain` reports.
 
     Attributes:
-        done: It has reached its end.
-        works: Steps of work.
-        advanced: Rows it gave.
-        keys_examined, docs_examined: What it looked at itself.
-        children: The stages it pulls.
-
+        done: Whether the stage is exhausted.
+        works: The units of work done.
+        advanced: The number of rows returned.
+        keys_examined, docs_examined: The counts for this stage, excluding its children.
+        children: The input stages.
     """
 
     __slots__ = ("advanced", "children", "docs_examined", "done", "keys_examined", "works")
@@ -49,15 +49,15 @@ class Stage:
         self.docs_examined = 0
 
     def pull(self, want: int) -> list[Any]:
-        """Do some work and return the rows that came of it."""
+        """Do about `want` units of work and return the resulting rows."""
         raise NotImplementedError
 
     def counters(self) -> Document:
-        """Return the counters of this kind of stage only."""
+        """Return the `explain` counters specific to this type of stage."""
         return {}
 
     def meta(self, rid: int) -> dict[str, Any] | None:
-        """Return the metadata of a record that this stage or one below gave."""
+        """Return the metadata of a record that this stage or a descendant produced."""
         for child in self.children:
             found = child.meta(rid)
             if found is not None:
@@ -65,36 +65,35 @@ class Stage:
         return None
 
     def total(self, name: str) -> int:
-        """Sum a counter over this stage and those below."""
+        """Sum a counter over this stage and its descendants."""
         return int(getattr(self, name)) + sum(child.total(name) for child in self.children)
 
 
 def check_collection(collection: State) -> None:
-    """Raise 175 when the collection was dropped since the plan was made."""
+    """Raise QueryPlanKilled (175) if the collection was dropped after planning."""
     if collection.dropped:
         raise MongoError(Code.QUERY_PLAN_KILLED, f"collection dropped: {collection.ns}")
 
 
 def check_index(collection: State, index: Index) -> None:
-    """Raise 175 when the index was dropped since the plan was made: nobody keeps it up now."""
+    """Raise QueryPlanKilled (175) if the index was dropped and is no longer maintained."""
     check_collection(collection)
     if collection.indexes.get(index.name) is not index:
         raise MongoError(Code.QUERY_PLAN_KILLED, f"index '{index.name}' dropped")
 
 
-class Nothing(Stage):
-    """No rows at all."""
+class Empty(Stage):
+    """A stage that returns no rows."""
 
     __slots__ = ()
 
     def pull(self, want: int) -> list[Any]:  # noqa: ARG002 -- part of the interface
-        """Be done."""
         self.done = True
         return []
 
 
 class CollectionScan(Stage):
-    """Every document in natural order, filtered."""
+    """A filtered scan of a collection in natural order."""
 
     __slots__ = ("_after", "_collection", "_filter", "_reverse")
 
@@ -108,15 +107,14 @@ class CollectionScan(Stage):
         self._after: int | None = None
 
     def pull(self, want: int) -> list[Record]:
-        """Look at the next `want` documents."""
         check_collection(self._collection)
-        if want >> BLOCK_BITS and self._filter is not None and self._goes_by_blocks():
+        if want >> BLOCK_BITS and self._filter is not None and self._can_scan_blocks():
             sieve = self._filter.scan.sieve
             if sieve is not None:
                 return self._pull_blocks(self._filter, sieve, want >> BLOCK_BITS)
         records = self._collection.scan(self._after, want, self._reverse)
         if self._after is not None and self._collection.collection.is_capped:
-            self._check_place()
+            self._check_capped_position()
         if not records:
             self.done = True
             return []
@@ -128,14 +126,14 @@ class CollectionScan(Stage):
         self.advanced += len(records)
         return records
 
-    def _goes_by_blocks(self) -> bool:
-        """Tell whether it reads the latest state of a large collection, forward."""
-        c = self._collection
+    def _can_scan_blocks(self) -> bool:
+        """Return whether this is a forward scan of the latest state of a large collection."""
+        state = self._collection
         return (
-            type(c) is Collection
-            and c.count >= _BLOCKS_FROM
-            and not c.is_capped
-            and not c.virtual
+            type(state) is Collection
+            and state.count >= _BLOCK_SCAN_MIN_DOCUMENTS
+            and not state.is_capped
+            and not state.virtual
             and not self._reverse
         )
 
@@ -143,22 +141,22 @@ class CollectionScan(Stage):
         collection, found = self._collection.collection, []
         for _ in range(count):
             after = self._after or 0
-            more = collection.block_after(after, sieve.paths)
-            if more is None:
+            next_block = collection.block_after(after, sieve.paths)
+            if next_block is None:
                 self.done = True
                 break
-            block, self._after = more
-            records, places = block.records, block.places_after(after)
-            self.works += len(places)
-            self.docs_examined += len(places)
-            found += [records[at] for at in sieve.narrow(block.columns, places)]
+            block, self._after = next_block
+            records, positions = block.records, block.places_after(after)
+            self.works += len(positions)
+            self.docs_examined += len(positions)
+            found += [records[at] for at in sieve.narrow(block.columns, positions)]
         collection.warm(found)
         found = selector.finish(found, collection)
         self.advanced += len(found)
         return found
 
-    def _check_place(self) -> None:
-        """Raise 136 when a capped collection has passed over the last document looked at."""
+    def _check_capped_position(self) -> None:
+        """Raise CappedPositionLost (136) if a capped collection evicted the last scanned record."""
         assert self._after is not None
         if not self._reverse and self._collection.get(self._after) is None:
             raise MongoError(
@@ -168,7 +166,6 @@ class CollectionScan(Stage):
             )
 
     def counters(self) -> Document:
-        """Documents looked at."""
         return {
             "direction": "backward" if self._reverse else "forward",
             "docsExamined": self.docs_examined,
@@ -176,7 +173,7 @@ class CollectionScan(Stage):
 
 
 class Selector:
-    """A filter over records: whole batches at once where that is faster."""
+    """Applies a filter to records, in batches where that is faster."""
 
     __slots__ = ("_env", "_filter")
 
@@ -186,25 +183,26 @@ class Selector:
 
     @property
     def scan(self) -> Scan:
-        """The filter's form for batches."""
+        """The filter compiled for block scans."""
         return self._filter.scan
 
     def matches(self, record: Record) -> bool:
-        """Tell whether a record's document matches."""
         return self._filter.matches(record.document(), self._env)
 
     def select(self, records: list[Record], scanned: Collection | None = None) -> list[Record]:
-        """Return the records whose documents match, in order; they may be a part of a scan."""
+        """Return the matching records in order. `scanned` is the source of a collection scan."""
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
-        return self._by(self._filter.batch, records, scanned)
+        return self._apply_batch(self._filter.batch, records, scanned)
 
     def finish(self, records: list[Record], scanned: Collection) -> list[Record]:
-        """Return those that match of records that have passed the filter's sieve."""
+        """Apply the rest of the filter to records that passed its column prefilter."""
         rest = self.scan.rest
-        return records if rest is None or not records else self._by(rest, records, scanned)
+        return records if rest is None or not records else self._apply_batch(rest, records, scanned)
 
-    def _by(self, batch: Batch, records: list[Record], scanned: Collection | None) -> list[Record]:
+    def _apply_batch(
+        self, batch: Batch, records: list[Record], scanned: Collection | None
+    ) -> list[Record]:
         paths = self._filter.paths
         docs = documents_of(records) if scanned is None else scanned.decoded(records, paths)
         kept = batch(docs, self._env)
@@ -214,18 +212,18 @@ class Selector:
             return []
         found: list[Record] = []
         rest = iter(kept)
-        wanted = next(rest)
+        next_match = next(rest)
         for record, doc in zip(records, docs, strict=True):
-            if doc is wanted:
+            if doc is next_match:
                 found.append(record)
-                wanted = next(rest, None)
-                if wanted is None:
+                next_match = next(rest, None)
+                if next_match is None:
                     break
         return found
 
 
 class IdLookup(Stage):
-    """One document by its `_id`."""
+    """A point lookup by `_id`."""
 
     __slots__ = ("_collection", "_filter", "_key")
 
@@ -236,7 +234,6 @@ class IdLookup(Stage):
         self._filter = filter_
 
     def pull(self, want: int) -> list[Record]:  # noqa: ARG002
-        """Look it up."""
         self.done = True
         self.works += 1
         record = self._collection.by_id(self._key)
@@ -249,20 +246,19 @@ class IdLookup(Stage):
         return [record]
 
     def counters(self) -> Document:
-        """Tell what was looked at."""
         return {"keysExamined": self.keys_examined, "docsExamined": self.docs_examined}
 
 
 class IndexScan(Stage):
-    """The entries of an index within ranges of keys, each record once."""
+    """A scan of key ranges in an index that returns each record at most once."""
 
     __slots__ = (
         "_after",
-        "_at",
         "_bound",
         "_chunk",
         "_collection",
         "_index",
+        "_range_index",
         "_ranges",
         "_reverse",
         "_seen",
@@ -278,7 +274,7 @@ class IndexScan(Stage):
         self._index = index
         self._ranges = ranges
         self._reverse = reverse
-        self._at = 0
+        self._range_index = 0
         self._after: tuple[bytes, int] | None = None
         self._bound: bytes | None = None
         self._chunk = 16
@@ -288,7 +284,6 @@ class IndexScan(Stage):
         self.done = not ranges.ranges
 
     def pull(self, want: int) -> list[tuple[bytes, int]]:
-        """Look at about `want` keys."""
         check_index(self._collection, self._index)
         found: list[tuple[bytes, int]] = []
         while want > 0 and not self.done:
@@ -297,24 +292,24 @@ class IndexScan(Stage):
             self.works += max(len(pairs), 1)
             found += pairs
         if found and (self._index.multikey or self._index.kind == "wildcard"):
-            found = self._fresh(found)
+            found = self._deduplicate(found)
         self.advanced += len(found)
         return found
 
-    def _fresh(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
-        """Drop records that other keys have led to before."""
-        seen, fresh = self._seen, []
+    def _deduplicate(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
+        """Drop the entries of records that were already returned under another key."""
+        seen, unseen = self._seen, []
         for pair in pairs:
             if pair[1] not in seen:
                 seen.add(pair[1])
-                fresh.append(pair)
-        self.dups_dropped += len(pairs) - len(fresh)
-        return fresh
+                unseen.append(pair)
+        self.dups_dropped += len(pairs) - len(unseen)
+        return unseen
 
     def _next(self, want: int) -> list[tuple[bytes, int]]:
-        """Return entries of the present range; go on to the next one at its end."""
+        """Return entries from the current range, and advance to the next range at its end."""
         ranges = self._ranges.ranges
-        low, high = ranges[-1 - self._at if self._reverse else self._at]
+        low, high = ranges[-1 - self._range_index if self._reverse else self._range_index]
         if self._bound is not None:
             if self._reverse:
                 high = min(high, self._bound)
@@ -331,7 +326,7 @@ class IndexScan(Stage):
             self._after = pairs[-1]
         ended = len(pairs) < limit
         if self._ranges.check is not None:
-            pairs, ended = self._checked(pairs, ended=ended)
+            pairs, ended = self._filter_keys(pairs, ended=ended)
         else:
             self.keys_examined += len(pairs)
         if ended:
@@ -340,8 +335,8 @@ class IndexScan(Stage):
 
     def _leave_range(self) -> None:
         self._after = self._bound = None
-        self._at += 1
-        if self._at >= len(self._ranges.ranges):
+        self._range_index += 1
+        if self._range_index >= len(self._ranges.ranges):
             self.done = True
 
     def _scan(self, low: bytes, high: bytes, limit: int) -> list[tuple[bytes, int]]:
@@ -359,10 +354,10 @@ class IndexScan(Stage):
             limit=limit,
         )
 
-    def _checked(
+    def _filter_keys(
         self, pairs: list[tuple[bytes, int]], *, ended: bool
     ) -> tuple[list[tuple[bytes, int]], bool]:
-        """Keep the entries whose other components belong; skip where none can."""
+        """Keep entries whose later components are in bounds, and seek past runs that are not."""
         check = self._ranges.check
         assert check is not None
         step = check.behind if self._reverse else check.ahead
@@ -390,7 +385,6 @@ class IndexScan(Stage):
         return kept, ended
 
     def counters(self) -> Document:
-        """Tell what was looked at."""
         return {
             "keysExamined": self.keys_examined,
             "seeks": self.seeks,
@@ -400,15 +394,14 @@ class IndexScan(Stage):
 
 
 class Fetch(Stage):
-    """From index entries to records, filtered.
+    """Fetches the records of index entries and filters them.
 
     Args:
-        child: Gives the entries.
-        collection: Has the records.
-        filter_: What they have to match.
-        trusted: Indexes without arrays whose entries all match: no document is looked at as
-            long as that is so. Empty: every document is.
-
+        child: The stage that produces index entries.
+        collection: The source of the records.
+        filter_: The filter to apply.
+        trusted: Indexes whose bounds guarantee a match. The filter is skipped while none of them is
+            multikey. If this is empty, the filter is always applied.
     """
 
     __slots__ = ("_child", "_filter", "_get", "_trusted", "_warm")
@@ -428,7 +421,6 @@ class Fetch(Stage):
         self._trusted = trusted
 
     def pull(self, want: int) -> list[Record]:
-        """Fetch what the child gives for this much work."""
         get = self._get
         found = [get(rid) for _key, rid in self._child.pull(want)]
         self.done = self._child.done
@@ -445,12 +437,11 @@ class Fetch(Stage):
         return bool(self._trusted) and not any(index.multikey for index in self._trusted)
 
     def counters(self) -> Document:
-        """Documents looked at."""
         return {"docsExamined": self.docs_examined, "alreadyHasObj": 0}
 
 
 class Covered(Stage):
-    """Records of index entries that say all that is wanted of them."""
+    """Returns the records of a covered query, without filtering or counting them as examined."""
 
     __slots__ = ("_child", "_get")
 
@@ -460,7 +451,6 @@ class Covered(Stage):
         self._get = collection.get
 
     def pull(self, want: int) -> list[Record]:
-        """Take the records of the child's entries."""
         found = [self._get(rid) for _key, rid in self._child.pull(want)]
         self.done = self._child.done
         self.works += len(found)

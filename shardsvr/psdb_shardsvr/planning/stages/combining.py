@@ -1,4 +1,4 @@
-"""Stages that combine or reorder what others give: union, merge, sort, skip, limit."""
+"""Execution stages that combine or reorder rows: union, merge, sort, skip and limit."""
 
 from __future__ import annotations
 
@@ -12,62 +12,59 @@ from psdb_query.context import Env
 from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
 from psdb_query.stages.spilling import refuse_spilling
-from psdb_shardsvr.planning.stages import Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
-_KEYED_FROM: Final = 20_000
-"""With more records than this a sort keeps their keys instead of decoding all at the end."""
+_EAGER_KEYS_THRESHOLD: Final = 20_000
+"""Above this many records, a sort computes keys as rows arrive instead of decoding all at once."""
 _TRIM_FACTOR: Final = 4
 _TRIM_SLACK: Final = 4096
 
 
 class Union(Stage):
-    """What any of several stages gives, each record once.
+    """The deduplicated union of several stages.
 
-    The children all give records, or all give index entries.
+    The children must either all produce records or all produce index entries.
     """
 
-    __slots__ = ("_at", "_seen", "dups_dropped")
+    __slots__ = ("_child_index", "_seen", "dups_dropped")
 
     def __init__(self, *children: Stage) -> None:
         super().__init__(*children)
-        self._at = 0
+        self._child_index = 0
         self._seen: set[int] = set()
         self.dups_dropped = 0
 
     def pull(self, want: int) -> list[Any]:
-        """Pull the present child."""
-        child = self.children[self._at]
+        child = self.children[self._child_index]
         rows = child.pull(want)
         if child.done:
-            self._at += 1
-            self.done = self._at >= len(self.children)
-        seen, fresh = self._seen, []
+            self._child_index += 1
+            self.done = self._child_index >= len(self.children)
+        seen, unseen = self._seen, []
         for row in rows:
             rid = row[1] if type(row) is tuple else row.rid
             if rid not in seen:
                 seen.add(rid)
-                fresh.append(row)
+                unseen.append(row)
         self.works += max(len(rows), 1)
-        self.dups_dropped += len(rows) - len(fresh)
-        self.advanced += len(fresh)
-        return fresh
+        self.dups_dropped += len(rows) - len(unseen)
+        self.advanced += len(unseen)
+        return unseen
 
     def counters(self) -> Document:
-        """Duplicates."""
         return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
 class MergeSorted(Stage):
-    """Entries of scans of one index, merged by the components behind those that are fixed.
+    """Merges scans of one index by the key components that follow the fixed prefix.
 
     Args:
-        scans: Index scans, all in one direction.
-        descending: Of the index's leading fields, as many as the order needs.
-        fixed: How many of them each scan fixes to one value.
-        reverse: The scans go backward.
-
+        scans: The index scans, all in the same direction.
+        descending: The directions of the leading index fields, up to the last sort field.
+        fixed: The number of leading fields that each scan fixes to one value.
+        reverse: Whether the scans run backward.
     """
 
     __slots__ = ("_descending", "_fixed", "_heads", "_reverse", "_seen", "dups_dropped")
@@ -84,7 +81,7 @@ class MergeSorted(Stage):
         self.dups_dropped = 0
 
     def pull(self, want: int) -> list[tuple[bytes, int]]:
-        """Return the next entries; every child that is not done must have one waiting."""
+        """Return the next entries. Merging requires a buffered entry from each unfinished child."""
         found: list[tuple[bytes, int]] = []
         while want > 0:
             want -= self._fill(max(want // len(self._heads), 1))
@@ -93,12 +90,12 @@ class MergeSorted(Stage):
                 for heads, child in zip(self._heads, self.children, strict=True)
             ):
                 break
-            waiting = [heads for heads in self._heads if heads]
-            if not waiting:
+            nonempty = [heads for heads in self._heads if heads]
+            if not nonempty:
                 self.done = True
                 break
             want -= 1
-            row = min(waiting, key=lambda heads: heads[-1][0]).pop()[1]
+            row = min(nonempty, key=lambda heads: heads[-1][0]).pop()[1]
             if row[1] in self._seen:
                 self.dups_dropped += 1
             else:
@@ -109,29 +106,28 @@ class MergeSorted(Stage):
         return found
 
     def _fill(self, size: int) -> int:
-        """Pull the children that have nothing waiting; return the work done."""
+        """Pull the children whose buffers are empty, and return the work done."""
         work = 0
         for heads, child in zip(self._heads, self.children, strict=True):
             if heads or child.done:
                 continue
             rows = child.pull(size)
             work += max(len(rows), 1)
-            heads.extend((self._rest(key), (key, rid)) for key, rid in reversed(rows))
+            heads.extend((self._merge_key(key), (key, rid)) for key, rid in reversed(rows))
         return work
 
-    def _rest(self, key: bytes) -> bytes:
-        """Return what the order is by: the components behind the fixed ones."""
+    def _merge_key(self, key: bytes) -> bytes:
+        """Return the merge key: the components that follow the fixed prefix."""
         ends = component_ends(key, self._descending)
         rest = key[ends[self._fixed - 1] if self._fixed else 0 : ends[-1]]
         return order.descending(rest) if self._reverse else rest
 
     def counters(self) -> Document:
-        """Duplicates."""
         return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
 class SortOverflowError(MongoError):
-    """A sort in memory has more rows than it may hold (292): it has to go on with disk space."""
+    """QueryExceededMemoryLimitNoDiskUseAllowed (292): the sort must spill to disk to continue."""
 
     def __init__(self, memory_bytes: int) -> None:
         error = refuse_spilling("Sort", memory_bytes)
@@ -139,10 +135,10 @@ class SortOverflowError(MongoError):
 
 
 class Sort(Stage):
-    """All rows of a stage in order, or the first of them.
+    """A blocking sort, optionally limited to the top k rows.
 
-    A record that changed after it was taken in is looked at again when its turn comes; it keeps
-    the place that its old version had.
+    A record that was modified after it was buffered is rechecked against the filter before it is
+    returned. It keeps the position of its old version.
     """
 
     __slots__ = (
@@ -155,7 +151,7 @@ class Sort(Stage):
         "_keyed",
         "_limit",
         "_memory_bytes",
-        "_place",
+        "_position",
         "_rows",
         "_sorted",
         "_sorter",
@@ -187,31 +183,31 @@ class Sort(Stage):
         self._rows: list[Record] = []
         self._keyed: list[tuple[bytes, int, Record]] | None = None
         self._sorted: list[Record] | None = None
-        self._place = 0
+        self._position = 0
         self.total_bytes = 0
 
     def pull(self, want: int) -> list[Record]:
-        """Take rows in until the child has no more, then give them out."""
+        """Buffer rows until the child is exhausted, then return them in order."""
         if self._sorted is None:
             if not self._child.done:
-                self._take(self._child.pull(want))
+                self._add_rows(self._child.pull(want))
             if not self._child.done:
                 return []
             self._sorted = self._order()
-        batch = self._sorted[self._place : self._place + want]
-        self._place += len(batch)
-        self.done = self._place >= len(self._sorted)
+        batch = self._sorted[self._position : self._position + want]
+        self._position += len(batch)
+        self.done = self._position >= len(self._sorted)
         rows = [row for row in map(self._latest, batch) if row is not None]
         self.works += len(batch)
         self.advanced += len(rows)
         return rows
 
-    def _take(self, rows: list[Record]) -> None:
+    def _add_rows(self, rows: list[Record]) -> None:
         self.works += len(rows)
         size = sum([len(row.raw) for row in rows])
         self.total_bytes += size
         self._held_bytes += size
-        self._hold(rows)
+        self._buffer(rows)
         if self._bounded and self._held_bytes > self._memory_bytes:
             if self._limit is not None:
                 self._trim(self._limit)
@@ -219,25 +215,28 @@ class Sort(Stage):
                 raise SortOverflowError(self._memory_bytes)
 
     def _trim(self, limit: int) -> None:
-        """Keep only the first rows."""
+        """Discard all but the first `limit` rows in sort order."""
         self._rows, self._keyed = self._order()[:limit], None
         self._held_bytes = sum([len(row.raw) for row in self._rows])
 
-    def _hold(self, rows: list[Record]) -> None:
+    def _buffer(self, rows: list[Record]) -> None:
         if self._keyed is not None:
-            self._take_keyed(rows)
+            self._buffer_with_keys(rows)
             return
         self._rows += rows
-        if len(self._rows) <= _KEYED_FROM:
+        if len(self._rows) <= _EAGER_KEYS_THRESHOLD:
             return
-        if self._limit is not None and self._limit * _TRIM_FACTOR + _TRIM_SLACK < _KEYED_FROM:
+        if (
+            self._limit is not None
+            and self._limit * _TRIM_FACTOR + _TRIM_SLACK < _EAGER_KEYS_THRESHOLD
+        ):
             self._trim(self._limit)
             return
         self._keyed = []
-        self._take_keyed(self._rows)
+        self._buffer_with_keys(self._rows)
         self._rows = []
 
-    def _take_keyed(self, rows: list[Record]) -> None:
+    def _buffer_with_keys(self, rows: list[Record]) -> None:
         keyed = self._keyed
         assert keyed is not None
         at = len(keyed)
@@ -253,8 +252,8 @@ class Sort(Stage):
         if self._sorter.needs_meta:
             return sorted(rows, key=self._key)
         documents = self._collection.collection.decoded(rows, self._sorter.reads)
-        places = self._sorter.order(documents, self._env)
-        return [rows[place] for place in places]
+        positions = self._sorter.order(documents, self._env)
+        return [rows[position] for position in positions]
 
     def _order(self) -> list[Record]:
         if self._keyed is None:
@@ -272,65 +271,61 @@ class Sort(Stage):
         return None
 
     def counters(self) -> Document:
-        """Sizes as MongoDB names them."""
-        # A run to be explained holds everything; the find itself goes to disk this often.
+        # Under `explain` the sort stays in memory, so estimate how often the query would spill.
         spills = self._held_bytes // max(self._memory_bytes, 1)
         return {"totalDataSizeSorted": self.total_bytes, "usedDisk": spills > 0, "spills": spills}
 
 
 class Skip(Stage):
-    """All but the first rows."""
+    """Discards the first `count` rows."""
 
-    __slots__ = ("_child", "_left")
+    __slots__ = ("_child", "_remaining")
 
     def __init__(self, child: Stage, count: int) -> None:
         super().__init__(child)
         self._child = child
-        self._left = count
+        self._remaining = count
 
     def pull(self, want: int) -> list[Any]:
-        """Pull the child and drop rows."""
         rows = self._child.pull(want)
         self.done = self._child.done
         self.works += max(len(rows), 1)
-        if self._left:
-            dropped = min(self._left, len(rows))
-            self._left -= dropped
+        if self._remaining:
+            dropped = min(self._remaining, len(rows))
+            self._remaining -= dropped
             rows = rows[dropped:]
         self.advanced += len(rows)
         return rows
 
 
 class Limit(Stage):
-    """No more than so many rows.
+    """Returns at most `count` rows.
 
-    The child is asked for just as many at first, and for more only as long as few come of it:
-    nothing is looked at that is not needed.
+    The first pull requests only the number of rows needed. The request size grows only while the
+    child yields few rows, which avoids examining unneeded documents.
 
     Args:
-        child: Gives the rows.
-        count: How many to let through.
-        needed: How many the child has to find for that (a skip below takes some away).
-
+        child: The input stage.
+        count: The number of rows to return.
+        needed: The number of matches that requires, including any that a skip discards.
     """
 
-    __slots__ = ("_child", "_left", "_step")
+    __slots__ = ("_child", "_remaining", "_step")
 
     def __init__(self, child: Stage, count: int, needed: int) -> None:
         super().__init__(child)
         self._child = child
-        self._left = count
+        self._remaining = count
         self._step = needed
         self.done = count <= 0
 
     def pull(self, want: int) -> list[Any]:
-        """Pull the child for no more than is wanted."""
         step = min(want, self._step)
-        rows = self._child.pull(step)[: self._left]
+        rows = self._child.pull(step)[: self._remaining]
         if len(rows) * 2 <= step:
             self._step *= 2
-        self._left -= len(rows)
-        self.done = self._child.done or self._left <= 0
+        self._remaining -= len(rows)
+        self.done = self._child.done or self._remaining <= 0
         self.works += max(len(rows), 1)
         self.advanced += len(rows)
         return rows

@@ -1,4 +1,4 @@
-"""Stages that answer from index keys without looking at documents: count and distinct."""
+"""Execution stages for count scans and distinct scans, which work on index keys."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from psdb_base import order
 from psdb_base.values import Document
 from psdb_query.bounds.keys import component_ends
 from psdb_query.bounds.ranges import BEHIND, KeyRanges
-from psdb_shardsvr.planning.stages import IndexScan, Stage, check_index
+from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
@@ -17,29 +17,28 @@ _NULLS: Final = (order.key(None), order.descending(order.key(None)))
 
 
 class CountKeys(IndexScan):
-    """Counts entries: its rows are entries, of which the caller takes the number only."""
+    """An index scan whose rows the caller only counts."""
 
     __slots__ = ()
 
 
 class DistinctKeys(Stage):
-    """One record for each value of one component of an index.
+    """Returns one record for each distinct value of an index field.
 
     Args:
-        collection: Where the records are.
-        index: The index.
-        ranges: Where to look; no check of further components.
-        descending: Of the leading fields up to the one whose values are wanted.
-
+        collection: The source of the records.
+        index: The index to scan.
+        ranges: The key ranges. They must not need a check of later components.
+        descending: The directions of the leading fields, up to and including the distinct field.
     """
 
     __slots__ = (
         "_after",
-        "_at",
         "_bound",
         "_collection",
         "_descending",
         "_index",
+        "_range_index",
         "_ranges",
         "seeks",
     )
@@ -52,30 +51,30 @@ class DistinctKeys(Stage):
         self._index = index
         self._ranges = ranges.ranges
         self._descending = descending
-        self._at = 0
+        self._range_index = 0
         self._bound = b""
         self._after: tuple[bytes, int] | None = None
         self.seeks = 0
         self.done = not self._ranges
 
     def pull(self, want: int) -> list[Record]:
-        """Seek to the next values."""
         check_index(self._collection, self._index)
         found: list[Record] = []
         for _ in range(want):
             if self.done:
                 break
-            low, high = self._ranges[self._at]
+            low, high = self._ranges[self._range_index]
             entry = self._first(max(low, self._bound), high)
             if entry is None:
-                self._at += 1
+                self._range_index += 1
                 self._after = None
-                self.done = self._at >= len(self._ranges)
+                self.done = self._range_index >= len(self._ranges)
                 continue
             key, rid = entry
             ends = component_ends(key, self._descending)
             if key[ends[-2] if len(ends) > 1 else 0 : ends[-1]] in _NULLS:
-                # Null's key stands for missing fields as well, so every such entry is met.
+                # Missing fields share the key of null, so every entry with that key must be
+                # visited.
                 self._after = entry
             else:
                 self._bound, self._after = key[: ends[-1]] + BEHIND, None
@@ -97,5 +96,4 @@ class DistinctKeys(Stage):
         return pairs[0] if pairs else None
 
     def counters(self) -> Document:
-        """Tell what was looked at."""
         return {"keysExamined": self.keys_examined}

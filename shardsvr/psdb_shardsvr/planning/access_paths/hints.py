@@ -1,4 +1,4 @@
-"""Plans that the query itself prescribes: hints, `min` and `max`."""
+"""Plans forced by the query's `hint`, `min` and `max` options."""
 
 from __future__ import annotations
 
@@ -10,16 +10,17 @@ from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexBounds, Predicates
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
-from psdb_shardsvr.planning import access, keys_only, nodes
-from psdb_shardsvr.planning.access import Candidate
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.access_paths import enumeration, index_only
+from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.indexes import (
-    PLANNER,
+    PLANNER_ERROR_PREFIX,
     Access,
     access_of,
     hinted_index,
+    layout_of,
     natural_direction,
     same_collation,
-    shape_of,
 )
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
@@ -27,9 +28,10 @@ from psdb_store.indexes.keys import component, is_descending
 
 
 def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
-    """Return the plans that a hint leaves; None when there is no hint.
+    """Return the candidates that the hint allows, or None if the query has no hint.
 
-    Raises MongoError 2 for a hint that fits no index, and the errors of `min` and `max`.
+    Raises BadValue (2) if the hint matches no index, and MongoDB's errors for invalid `min` and
+    `max` options.
     """
     if query.hint is None or query.hint == {} or query.allowed is not None:
         return None
@@ -37,35 +39,35 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
     if direction is not None:
         if query.min is not None or query.max is not None:
             raise MongoError(Code.BAD_VALUE, "min and max are incompatible with a $natural hint")
-        residual = access.residual_of(predicates, frozenset())
+        residual = enumeration.residual_of(predicates, frozenset())
         return [Candidate(nodes.CollectionScan(residual, reverse=direction < 0))]
     index = hinted_index(query.collection, query.hint)
     if query.min or query.max:
-        return [_between(query, index, predicates)]
+        return [_min_max_candidate(query, index, predicates)]
     if index.kind == "wildcard":
-        plans = access.wildcard_candidates(query, index, predicates)
+        plans = enumeration.wildcard_candidates(query, index, predicates)
         if plans:
             return plans
-        union = access.or_candidate(query, predicates, index)
+        union = enumeration.or_candidate(query, predicates, index)
         if union is not None:
             return [union]
     found = access_of(query, index, predicates, forced=True)
     if found is None:
-        raise MongoError(Code.NO_QUERY_EXECUTION_PLANS, PLANNER + "No query solutions")
+        raise MongoError(Code.NO_QUERY_EXECUTION_PLANS, PLANNER_ERROR_PREFIX + "No query solutions")
     if query.count or query.distinct is not None:
-        direct = keys_only.of_access(query, found)
-        if direct is not None:
-            return [direct]
-    plans = access.from_access(query, found, predicates)
+        index_only_plan = index_only.of_access(query, found)
+        if index_only_plan is not None:
+            return [index_only_plan]
+    plans = enumeration.from_access(query, found, predicates)
     if plans:
         return plans
-    return [Candidate(access.fetched(found, found.scan(), predicates), access=found)]
+    return [Candidate(enumeration.with_fetch(found, found.scan(), predicates), access=found)]
 
 
 def split_natural(sort: Document | None, hint: Any) -> tuple[Document | None, Any]:
-    """Return sort and hint, where a sort by `$natural` has become the hint that it is.
+    """Return the sort and the hint, converting a `$natural` sort to the equivalent hint.
 
-    Raises MongoError 2 when another hint stands against it.
+    Raises BadValue (2) if the existing hint conflicts with that sort.
     """
     direction = natural_direction(sort, "sort")
     if direction is None:
@@ -80,10 +82,12 @@ def split_natural(sort: Document | None, hint: Any) -> tuple[Document | None, An
     return None, {"$natural": direction}
 
 
-def _between(query: Query, index: Index, predicates: Predicates) -> Candidate:
+def _min_max_candidate(query: Query, index: Index, predicates: Predicates) -> Candidate:
     """Scan a hinted index from `min` (inclusive) to `max` (exclusive)."""
     if index.kind in ("text", "wildcard"):
-        raise MongoError(51174, PLANNER + "The index chosen is not compatible with min/max")
+        raise MongoError(
+            51174, PLANNER_ERROR_PREFIX + "The index chosen is not compatible with min/max"
+        )
     if index.kind != "btree":
         raise MongoError(
             Code.BAD_VALUE, "min() and max() need a hint of an ascending or descending index"
@@ -95,21 +99,21 @@ def _between(query: Query, index: Index, predicates: Predicates) -> Candidate:
             51175, "The value provided for min() does not come before the value provided for max()"
         )
     fields = tuple(FieldBounds(intervals.ALL) for _ in index.key_pattern)
-    shown = IndexBounds(fields, frozenset(), present=False)
+    bounds = IndexBounds(fields, frozenset(), present=False)
     ranges = KeyRanges(((low, high),), None, 0)
     same = same_collation(index.collation, query.collation)
     found = Access(
         index,
-        shown,
+        bounds,
         ranges,
-        shape_of(index).columns,
+        layout_of(index).columns,
         exact=False,
         same_collation=same,
         pattern=index.key_pattern,
     )
-    direction = access.order_given(query.sort, found) if query.sort is not None else None
+    direction = enumeration.sort_direction(query.sort, found) if query.sort is not None else None
     scan = found.scan(reverse=direction == "backward")
-    node = access.fetched(found, scan, predicates)
+    node = enumeration.with_fetch(found, scan, predicates)
     return Candidate(node, direction is not None, found)
 
 

@@ -1,4 +1,4 @@
-"""The candidates: every sensible plan of a query, to be tried against each other."""
+"""Candidate plan enumeration: index scans, skip scans, `$or` unions and index-provided sorts."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from psdb_query.bounds.intervals import FieldBounds, looseness
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
 from psdb_query.sorting import Sorter
-from psdb_shardsvr.planning import nodes, wildcard
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.access_paths import wildcard
 from psdb_shardsvr.planning.indexes import (
-    PLACES,
-    SERVING,
+    GEO_KINDS,
+    SCANNABLE_KINDS,
     Access,
     access_of,
     fields_of,
-    shape_of,
+    layout_of,
     usable_indexes,
 )
 from psdb_shardsvr.planning.nodes import Node
@@ -29,18 +30,17 @@ from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
 
 MERGED_SCANS_MAX: Final = 200
-"""An order is merged from no more scans than this."""
+"""The maximum number of index scans that a SORT_MERGE stage merges."""
 OR_BRANCHES_MAX: Final = 1000
 
 
 class Candidate(Struct, frozen=True):
-    """A plan for finding the documents, before sort, skip, limit and projection.
+    """An access path: the part of a plan below sort, skip, limit and projection.
 
     Args:
-        node: What gives the records.
-        sorted: They come in the order of the query.
-        access: The one index used, if it is one.
-
+        node: The root node, which produces records.
+        sorted: Whether the records are already in the query's sort order.
+        access: The index access, if the plan uses exactly one index.
     """
 
     node: Node
@@ -49,33 +49,35 @@ class Candidate(Struct, frozen=True):
 
 
 def residual_of(predicates: Predicates, answered: frozenset[int]) -> tree.Node | None:
-    """Return the conjunction of what an index does not answer."""
-    return joined(
+    """Return the residual filter: the conjuncts that the index bounds do not enforce."""
+    return conjunction(
         [node for number, node in enumerate(predicates.conjuncts) if number not in answered]
     )
 
 
-def joined(conjuncts: list[tree.Node]) -> tree.Node | None:
-    """Return the conjunction of nodes, None for none."""
+def conjunction(conjuncts: list[tree.Node]) -> tree.Node | None:
+    """Return the conjunction of the nodes, or None if the list is empty."""
     if not conjuncts:
         return None
     return conjuncts[0] if len(conjuncts) == 1 else tree.And(tuple(conjuncts))
 
 
 def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
-    """Return the plans worth trying that use indexes; empty when none does."""
-    known = predicates.by_path
+    """Return the candidate plans that use an index; the list may be empty."""
+    by_path = predicates.by_path
     ordered = query.sort.paths if query.sort is not None else ()
     found: list[Candidate] = []
     for index in usable_indexes(query):
         if index.kind == "wildcard":
             found += wildcard_candidates(query, index, predicates)
-        if index.kind not in SERVING:
+        if index.kind not in SCANNABLE_KINDS:
             continue
-        if shape_of(index).leading in known or any(path in index.key_pattern for path in ordered):
-            plain = access_of(query, index, predicates)
-            if plain is not None:
-                found += from_access(query, plain, predicates)
+        if layout_of(index).leading in by_path or any(
+            path in index.key_pattern for path in ordered
+        ):
+            access = access_of(query, index, predicates)
+            if access is not None:
+                found += from_access(query, access, predicates)
     union = or_candidate(query, predicates)
     if union is not None:
         found.append(union)
@@ -83,7 +85,7 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
 
 
 def wildcard_candidates(query: Query, index: Index, predicates: Predicates) -> list[Candidate]:
-    """Return the plans that a wildcard index makes possible, one for each path."""
+    """Return one candidate for each queried path that a wildcard index covers."""
     return [
         _candidate(access, access.scan(), predicates, is_sorted=False)
         for access in wildcard.accesses(query, index, predicates)
@@ -91,12 +93,12 @@ def wildcard_candidates(query: Query, index: Index, predicates: Predicates) -> l
 
 
 def from_access(query: Query, access: Access, predicates: Predicates) -> list[Candidate]:
-    """Return the plans that one index makes possible: by its bounds, or by its order."""
-    direction = order_given(query.sort, access) if query.sort is not None else None
+    """Return the candidates that use one index, for its bounds or for its order."""
+    direction = sort_direction(query.sort, access) if query.sort is not None else None
     if direction is None and access.is_useful and query.sort is not None:
-        merged = merged_order(query.sort, access)
+        merged = merge_sort_plan(query.sort, access)
         if merged is not None:
-            # It meets the same entries as the scan below, so a sort has nothing to win.
+            # The merge reads the same entries as the plain scan below and needs no blocking sort.
             return [_candidate(access, merged, predicates, is_sorted=True)]
     if access.is_useful or direction is not None:
         scan = access.scan(reverse=direction == "backward")
@@ -105,11 +107,11 @@ def from_access(query: Query, access: Access, predicates: Predicates) -> list[Ca
 
 
 def _candidate(access: Access, scan: Node, predicates: Predicates, *, is_sorted: bool) -> Candidate:
-    return Candidate(fetched(access, scan, predicates), is_sorted, access)
+    return Candidate(with_fetch(access, scan, predicates), is_sorted, access)
 
 
-def fetched(access: Access, scan: Node, predicates: Predicates) -> Node:
-    """Put the fetch above a scan."""
+def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
+    """Wrap an index scan in a FETCH node with the residual filter."""
     if access.exact:
         return nodes.Fetch(scan, None, (access.index,), checked=access.index.multikey)
     residual = residual_of(predicates, access.bounds.answered)
@@ -117,18 +119,18 @@ def fetched(access: Access, scan: Node, predicates: Predicates) -> Node:
 
 
 def may_skip(query: Query, predicates: Predicates) -> bool:
-    """Tell whether some index has its leading field open and a later one bounded."""
-    known = predicates.by_path
+    """Return whether a skip scan is possible: only non-leading fields of an index have bounds."""
+    by_path = predicates.by_path
     return any(
-        index.kind in SERVING
-        and shape_of(index).leading not in known
-        and any(path in known for path in index.key_pattern)
+        index.kind in SCANNABLE_KINDS
+        and layout_of(index).leading not in by_path
+        and any(path in by_path for path in index.key_pattern)
         for index in usable_indexes(query)
     )
 
 
-def skipping(query: Query, predicates: Predicates) -> list[Candidate]:
-    """Return plans that skip through an index whose leading field is open but a later is not."""
+def skip_scan_candidates(query: Query, predicates: Predicates) -> list[Candidate]:
+    """Return skip scans over the indexes that have bounds on non-leading fields only."""
     found = []
     for index in usable_indexes(query):
         if not any(path in predicates.by_path for path in index.key_pattern):
@@ -141,13 +143,13 @@ def skipping(query: Query, predicates: Predicates) -> list[Candidate]:
     return found
 
 
-# Unions.
+# Plans for `$or`.
 
 
 def or_candidate(
     query: Query, predicates: Predicates, hinted: Index | None = None
 ) -> Candidate | None:
-    """Return the plan that answers an `$or` branch by branch; None without an index for each."""
+    """Return a plan that unions one index scan per `$or` branch; None if a branch has no index."""
     indexes = list(usable_indexes(query)) if hinted is None else [hinted]
     for number, conjunct in enumerate(predicates.conjuncts):
         if not isinstance(conjunct, tree.Or) or len(conjunct.children) > OR_BRANCHES_MAX:
@@ -155,78 +157,80 @@ def or_candidate(
         rest = [node for at, node in enumerate(predicates.conjuncts) if at != number]
         branches = [_branch(query, child, rest, indexes) for child in conjunct.children]
         if all(branch is not None for branch in branches):
-            known = [branch for branch in branches if branch is not None]
-            return Candidate(_union(known, predicates, rooted=not rest))
+            accesses = [branch for branch in branches if branch is not None]
+            return Candidate(_union(accesses, predicates, rooted=not rest))
     return None
 
 
 def _branch(
     query: Query, child: tree.Node, rest: list[tree.Node], indexes: list[Index]
 ) -> Access | None:
-    """Return the best index for one branch, which has to bound it by the branch's own terms."""
-    own = Predicates(child, query.env)
-    both = Predicates(tree.And((child, *rest)), query.env) if rest else own
+    """Return the most selective index access that the branch's own predicates can bound."""
+    branch_predicates = Predicates(child, query.env)
+    all_predicates = Predicates(tree.And((child, *rest)), query.env) if rest else branch_predicates
     best: tuple[tuple[float, ...], Access] | None = None
     for index in indexes:
-        for access in _serving(query, index, own, both):
-            rank = tightness(access)
+        for access in _branch_accesses(query, index, branch_predicates, all_predicates):
+            rank = selectivity_rank(access)
             if best is None or rank < best[0]:
                 best = (rank, access)
     return None if best is None else best[1]
 
 
-def _serving(query: Query, index: Index, own: Predicates, both: Predicates) -> Iterator[Access]:
-    """Yield the ways in which an index bounds a branch by the branch's own terms."""
+def _branch_accesses(
+    query: Query, index: Index, branch_predicates: Predicates, all_predicates: Predicates
+) -> Iterator[Access]:
+    """Yield the accesses to an index that the branch's own predicates can bound."""
     if index.kind == "wildcard":
-        yield from wildcard.accesses(query, index, own)
-    elif next(iter(index.key_pattern)) in own.by_path:
-        access = access_of(query, index, both)
+        yield from wildcard.accesses(query, index, branch_predicates)
+    elif next(iter(index.key_pattern)) in branch_predicates.by_path:
+        access = access_of(query, index, all_predicates)
         if access is not None and access.is_useful:
             yield access
 
 
-def tightness(access: Access) -> tuple[float, ...]:
-    """Rank an access by how little it is likely to let through, the tightest first."""
+def selectivity_rank(access: Access) -> tuple[float, ...]:
+    """Return a sort key that orders index accesses from most to least selective."""
     ranks = [looseness(part) for part in access.bounds.fields]
-    return (0.0 if access.is_one else 1.0, *(float(kind) for kind, _ in ranks))
+    return (0.0 if access.is_unique_lookup else 1.0, *(float(kind) for kind, _ in ranks))
 
 
 def _union(branches: list[Access], predicates: Predicates, *, rooted: bool) -> Node:
-    scans = tuple(one.scan() for one in branches)
-    indexes = tuple(one.index for one in branches)
-    exact = all(one.exact for one in branches)
+    scans = tuple(branch.scan() for branch in branches)
+    indexes = tuple(branch.index for branch in branches)
+    exact = all(branch.exact for branch in branches)
     residual = None if exact else residual_of(predicates, frozenset())
     checked = not exact or any(index.multikey for index in indexes)
     union: Node = nodes.Fetch(nodes.Or(scans), residual, indexes, checked=checked)
     return nodes.Subplan(union) if rooted else union
 
 
-# Orders.
+# Sort orders provided by an index.
 
 
-def order_given(sort: Sorter, access: Access) -> str | None:
-    """Tell in which direction a scan of the index gives the sort's order, if in any."""
-    wanted = _wanted(sort)
-    if wanted is None or not access.same_collation or not _plain(access):
+def sort_direction(sort: Sorter, access: Access) -> str | None:
+    """Return the scan direction that produces the sort order, or None if neither does."""
+    sort_keys = _sort_keys(sort)
+    if sort_keys is None or not access.same_collation or not _preserves_order(access):
         return None
     fixed = _fixed_fields(access, points_max=1)
-    return _direction(wanted, access, fixed)
+    return _direction(sort_keys, access, fixed)
 
 
-def _wanted(sort: Sorter) -> list[tuple[str, bool]] | None:
+def _sort_keys(sort: Sorter) -> list[tuple[str, bool]] | None:
     if sort.needs_meta or not sort.parts:
         return None
     return [(part.path, part.ascending) for part in sort.parts]
 
 
-def _plain(access: Access) -> bool:
-    if access.index.kind in PLACES:
+def _preserves_order(access: Access) -> bool:
+    if access.index.kind in GEO_KINDS:
         return False
     return all(column.point_key is None for column in access.columns)
 
 
 def _fixed_fields(access: Access, *, points_max: int) -> int:
-    """Count the leading fields that are bounded to single values, `points_max` of each."""
+    """Count the leading fields whose bounds consist of at most `points_max` point values."""
     count = 0
     for part in access.bounds.fields:
         if not part.is_points or not 1 <= len(part.intervals) <= points_max:
@@ -235,15 +239,15 @@ def _fixed_fields(access: Access, *, points_max: int) -> int:
     return count
 
 
-def _direction(wanted: list[tuple[str, bool]], access: Access, fixed: int) -> str | None:
-    """Match sort keys with the index's fields, of which the first `fixed` have one value each."""
+def _direction(sort_keys: list[tuple[str, bool]], access: Access, fixed: int) -> str | None:
+    """Match the sort keys against the index fields, the first `fixed` of which are constant."""
     pattern = [(name, not is_descending(value)) for name, value in access.index.key_pattern.items()]
     fields = fields_of(access.index)
     constant = {field.path for field in fields[:fixed] if not field.mask}
     at = 0
     direction: str | None = None
     used: list[int] = []
-    for path, ascending in wanted:
+    for path, ascending in sort_keys:
         while at < len(pattern) and at < fixed and pattern[at][0] != path:
             at += 1
         if at < len(pattern) and pattern[at][0] == path:
@@ -262,28 +266,29 @@ def _direction(wanted: list[tuple[str, bool]], access: Access, fixed: int) -> st
 
 
 def _arrays_keep_order(access: Access, used: list[int], fixed: int) -> bool:
-    """Tell whether the first entry of every record is the one that its sort key is.
+    """Return whether a multikey scan reaches each record first through its sort key.
 
-    A record behind arrays sorts by its least (or greatest) entry. That is the first one met
-    only if no bounds keep it out and no other field fixed before chooses among its elements.
+    A document with an array sorts by its smallest (or largest) element. The scan reaches that entry
+    first only if the bounds do not exclude it and no earlier fixed field selects among the array's
+    elements.
     """
     if not access.index.multikey:
         return True
     fields = fields_of(access.index)
-    behind = [at for at in used if fields[at].mask]
-    if any(at < fixed for at in behind):
+    array_fields = [at for at in used if fields[at].mask]
+    if any(at < fixed for at in array_fields):
         return False
-    if not behind:
+    if not array_fields:
         return True
     if any(not access.bounds.fields[at].is_full for at in range(fixed, len(fields))):
         return False
     return not any(fields[at].mask for at in range(fixed))
 
 
-def merged_order(sort: Sorter, access: Access) -> nodes.SortMerge | None:
-    """Return the merge of scans, one for each combination of fixed values, in the sort's order."""
-    wanted = _wanted(sort)
-    if wanted is None or not access.same_collation or not _plain(access):
+def merge_sort_plan(sort: Sorter, access: Access) -> nodes.SortMerge | None:
+    """Return a SORT_MERGE of one scan per combination of point values, if it gives the order."""
+    sort_keys = _sort_keys(sort)
+    if sort_keys is None or not access.same_collation or not _preserves_order(access):
         return None
     fixed = min(_fixed_fields(access, points_max=MERGED_SCANS_MAX), access.ranges.points)
     single = _fixed_fields(access, points_max=1)
@@ -291,21 +296,21 @@ def merged_order(sort: Sorter, access: Access) -> nodes.SortMerge | None:
     names = list(access.index.key_pattern)
     if fixed <= single or not 1 < count <= MERGED_SCANS_MAX:
         return None
-    if any(path in names[:fixed] for path, _ in wanted):
+    if any(path in names[:fixed] for path, _ in sort_keys):
         return None
-    direction = _direction(wanted, access, fixed)
-    length = fixed + len(wanted)
-    if direction is None or names[fixed:length] != [path for path, _ in wanted]:
+    direction = _direction(sort_keys, access, fixed)
+    length = fixed + len(sort_keys)
+    if direction is None or names[fixed:length] != [path for path, _ in sort_keys]:
         return None
     if fixed < len(names) and len(access.bounds.fields[fixed].intervals) != 1:
         return None
     descending = tuple(column.descending for column in access.columns[:length])
-    scans = _part_scans(access, fixed, reverse=direction == "backward")
+    scans = _point_scans(access, fixed, reverse=direction == "backward")
     return nodes.SortMerge(scans, descending, fixed, sort.spec)
 
 
-def _part_scans(access: Access, fixed: int, *, reverse: bool) -> tuple[nodes.IndexScan, ...]:
-    """Return a scan for each combination of the values of the fields that are fixed."""
+def _point_scans(access: Access, fixed: int, *, reverse: bool) -> tuple[nodes.IndexScan, ...]:
+    """Return one scan for each combination of the fixed fields' values."""
     values = [
         part.intervals[::-1] if column.descending else part.intervals
         for part, column in zip(access.bounds.fields[:fixed], access.columns, strict=False)
@@ -315,8 +320,8 @@ def _part_scans(access: Access, fixed: int, *, reverse: bool) -> tuple[nodes.Ind
     return tuple(
         access.scan(
             reverse=reverse,
-            ranges=KeyRanges((one,), check, points),
+            ranges=KeyRanges((key_range,), check, points),
             fields=(*(FieldBounds((interval,)) for interval in combination), *rest),
         )
-        for combination, one in zip(product(*values), access.ranges.ranges, strict=True)
+        for combination, key_range in zip(product(*values), access.ranges.ranges, strict=True)
     )

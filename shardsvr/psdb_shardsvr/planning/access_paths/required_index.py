@@ -1,4 +1,4 @@
-"""Queries that only one kind of index may answer: `$near` and `$text`."""
+"""Plans for `$near` and `$text`, which require a geospatial index and a text index."""
 
 from __future__ import annotations
 
@@ -7,31 +7,32 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.bounds.index import Predicates
-from psdb_shardsvr.planning import access, nodes
-from psdb_shardsvr.planning.access import Candidate
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.access_paths import enumeration
+from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.indexes import (
-    PLANNER,
+    PLANNER_ERROR_PREFIX,
     Access,
     access_of,
-    is_meant,
-    is_whole,
+    is_identified_by,
     natural_direction,
+    satisfies_partial_filter,
     usable_indexes,
 )
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages import Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 
 _NEAR_STAGES: Final = {"2d": "GEO_NEAR_2D", "2dsphere": "GEO_NEAR_2DSPHERE"}
 
 
 def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
-    """Return the plans of a `$near`, None for queries without one.
+    """Return the candidates for a `$near` or `$text` query, or None for any other query.
 
-    Raises MongoError 291 for `$near` without a geospatial index on its path, 27 for `$text`
-    without a text index.
+    Raises NoQueryExecutionPlans (291) if the `$near` path has no geospatial index, and
+    IndexNotFound (27) if `$text` has no text index.
     """
     if query.filter.text is not None:
-        from psdb_shardsvr.planning import text
+        from psdb_shardsvr.planning.access_paths import text
 
         return [text.candidate(query, predicates)]
     if query.filter.near is None:
@@ -39,12 +40,13 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
     if natural_direction(query.hint) is not None:
         raise MongoError(Code.BAD_VALUE, "geoNear expression not allowed with $natural hint")
     found = [
-        Candidate(_near_node(query, one, predicates), sorted=query.sort is None)
-        for one in _near_accesses(query, predicates)
+        Candidate(_near_node(query, index_access, predicates), sorted=query.sort is None)
+        for index_access in _near_accesses(query, predicates)
     ]
     if not found:
         raise MongoError(
-            Code.NO_QUERY_EXECUTION_PLANS, PLANNER + "unable to find index for $geoNear query"
+            Code.NO_QUERY_EXECUTION_PLANS,
+            PLANNER_ERROR_PREFIX + "unable to find index for $geoNear query",
         )
     return found
 
@@ -55,19 +57,21 @@ def _near_accesses(query: Query, predicates: Predicates) -> list[Access]:
     found = []
     for index in usable_indexes(query):
         kind = index.key_pattern.get(near.path)
-        if not _may_measure(kind, query) or (query.hint and not is_meant(index, query.hint)):
+        if not _supports_distance(kind, query) or (
+            query.hint and not is_identified_by(index, query.hint)
+        ):
             continue
         leading = next(iter(index.key_pattern))
         if leading != near.path and leading not in predicates.by_path:
             continue
-        one = access_of(query, index, predicates, forced=True)
-        if one is not None and is_whole(query, index, predicates):
-            found.append(one)
+        index_access = access_of(query, index, predicates, forced=True)
+        if index_access is not None and satisfies_partial_filter(query, index, predicates):
+            found.append(index_access)
     return found
 
 
-def _may_measure(kind: Any, query: Query) -> bool:
-    """Tell whether a field of an index gives distances as the query asks for them."""
+def _supports_distance(kind: Any, query: Query) -> bool:
+    """Return whether an index field of this kind supports the query's type of distance."""
     assert query.filter.near is not None
     condition = query.filter.near.condition
     if kind == "2d":
@@ -79,13 +83,13 @@ def _near_node(query: Query, found: Access, predicates: Predicates) -> nodes.Geo
     near = query.filter.near
     assert near is not None
     index = found.index
-    residual = access.residual_of(predicates, frozenset())
+    residual = enumeration.residual_of(predicates, frozenset())
     stage = _NEAR_STAGES[index.key_pattern[near.path]]
     return nodes.GeoNear(index, residual, partial(_open_near, found), stage)
 
 
 def _open_near(found: Access, query: Query) -> Stage:
-    from psdb_shardsvr.planning.nearest import InPlane, Nearest, OnSphere, Space, Target
+    from psdb_shardsvr.planning.stages.geo_near import InPlane, Nearest, OnSphere, Space, Target
     from psdb_store.indexes.geo import grid_of
 
     near = query.filter.near

@@ -1,9 +1,9 @@
-"""The nearest first: a search through an index's cells by their distance from a point.
+"""Nearest-neighbor search for `$near` and `$geoNear`: best-first over the cells of an index.
 
-Cells wait in a queue by an angle (or length) that nothing in them is nearer than. The first one
-is taken: if the index has few entries in it their documents are measured, else its four parts
-wait in its place. A document whose distance is known is given out when no cell that waits may
-hold a nearer one. So no more is looked at than lies around the answer.
+A priority queue orders cells by a lower bound on their distance from the query point. The search
+pops the nearest cell. If the cell has few index entries, it computes the distances of their
+documents; otherwise it enqueues the cell's four children. A document is returned once no queued
+cell can contain a nearer one, so only the area around the results is examined.
 """
 
 from __future__ import annotations
@@ -22,43 +22,43 @@ from psdb_query.bounds.ranges import key_ranges
 from psdb_query.geo import cells, grid, sphere
 from psdb_query.geo.regions import NearPoint
 from psdb_shardsvr.planning.indexes import Access
-from psdb_shardsvr.planning.stages import IndexScan, Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
 from psdb_store.indexes.geo import check_in_grid
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
 _OUT_OF_GRID: Final = 16433
-FEW: Final = 16
-"""Entries of a cell that are measured rather than divided."""
+SPLIT_THRESHOLD: Final = 16
+"""A cell with more index entries than this is subdivided."""
 _SCAN_KEYS: Final = 256
-"""Entries of one place, or of shapes of one size, that are measured at a time."""
+"""The batch size for entries that cannot be subdivided: one location, or shapes of one size."""
 
 
 class Space(Protocol):
-    """How an index divides the world, seen from a point."""
+    """The cell hierarchy of a geospatial index, with distances from the query point."""
 
     @property
     def roots(self) -> Iterable[Any]:
-        """The cells that together are the world."""
+        """The top-level cells, which together cover the whole space."""
 
     def nearest(self, cell: Any) -> float:
-        """Return a distance that nothing in a cell is nearer than."""
+        """Return a lower bound on the distance to any point in a cell."""
 
     def farthest(self, cell: Any) -> float:
-        """Return a distance that nothing in a cell is farther than."""
+        """Return an upper bound on the distance to any point in a cell."""
 
-    def parts(self, cell: Any) -> Iterable[Any]:
-        """Return the cells that a cell consists of; none for the smallest."""
+    def children(self, cell: Any) -> Iterable[Any]:
+        """Return the children of a cell; a leaf has none."""
 
     def span(self, cell: Any) -> tuple[int, int]:
-        """Return the numbers of all within a cell, itself included."""
+        """Return the range of cell ids of a cell and all its descendants."""
 
-    def own(self, cell: Any) -> tuple[int, int] | None:
-        """Return the number of the cell itself, None if entries are of smallest cells only."""
+    def own_span(self, cell: Any) -> tuple[int, int] | None:
+        """Return the id range of the cell alone, or None if only leaves have entries."""
 
 
 class OnSphere:
-    """The cells of a 2dsphere index; distances in the near condition's unit."""
+    """The cells of a 2dsphere index. Distances are in the unit of the `$near` predicate."""
 
     roots = cells.ROOTS
 
@@ -67,91 +67,89 @@ class OnSphere:
         self._point, self._unit = near.point, near.unit
 
     def nearest(self, cell: cells.Cell) -> float:
-        """Return a distance that nothing in a cell is nearer than."""
         angle = sphere.angle(self._point, cells.centre_of(cell))
         return max(0.0, angle - cells.CELL_RADII[cell[1]] - sphere.TOUCH) * self._unit
 
     def farthest(self, cell: cells.Cell) -> float:
-        """Return a distance that nothing in a cell is farther than."""
         angle = sphere.angle(self._point, cells.centre_of(cell))
         return (angle + cells.CELL_RADII[cell[1]] + sphere.TOUCH) * self._unit
 
-    def parts(self, cell: cells.Cell) -> Iterable[cells.Cell]:
-        """Return the four parts."""
+    def children(self, cell: cells.Cell) -> Iterable[cells.Cell]:
         return cells.children_of(cell) if cell[1] < cells.LEVEL_MAX else ()
 
     def span(self, cell: cells.Cell) -> tuple[int, int]:
-        """Return the numbers of all within."""
         return cells.span_of(cell)
 
-    def own(self, cell: cells.Cell) -> tuple[int, int]:
-        """Return the cell's number: shapes may have it as it is."""
+    def own_span(self, cell: cells.Cell) -> tuple[int, int]:
+        """Return the cell's id as a range: shapes can be indexed under non-leaf cells."""
         number = cells.number_of(cell)
         return number, number
 
 
 class InPlane:
-    """The cells of a 2d index, for distances in the plane or on the sphere."""
+    """The cells of a 2d index, with planar or spherical distances."""
 
     roots = (grid.ROOT,)
 
-    def __init__(self, near: NearPoint, of: grid.Grid) -> None:
-        self._near, self._grid = near, of
+    def __init__(self, near: NearPoint, index_grid: grid.Grid) -> None:
+        self._near, self._grid = near, index_grid
         if near.point is None:
-            check_in_grid(_OUT_OF_GRID, of, near.flat, near.flat)
+            check_in_grid(_OUT_OF_GRID, index_grid, near.flat, near.flat)
 
     def nearest(self, cell: grid.Square) -> float:
-        """Return a distance that nothing in a cell is nearer than."""
         near, box = self._near, self._grid.box(cell)
         if near.point is None:
             return grid.flat_distance(near.flat, box)
         return grid.sphere_distance(near.point, box) * near.unit
 
     def farthest(self, cell: grid.Square) -> float:
-        """Return a distance that nothing in a cell is farther than."""
         near, box = self._near, self._grid.box(cell)
         if near.point is None:
             return grid.flat_reach(near.flat, box)
         return grid.sphere_reach(near.point, box) * near.unit
 
-    def parts(self, cell: grid.Square) -> Iterable[grid.Square]:
-        """Return the four parts."""
+    def children(self, cell: grid.Square) -> Iterable[grid.Square]:
         return grid.children_of(cell) if cell[0] < self._grid.bits else ()
 
     def span(self, cell: grid.Square) -> tuple[int, int]:
-        """Return the numbers of all within."""
         return self._grid.span(cell)
 
-    def own(self, cell: grid.Square) -> tuple[int, int] | None:  # noqa: ARG002
-        """Return None: points are in smallest cells only."""
+    def own_span(self, cell: grid.Square) -> tuple[int, int] | None:  # noqa: ARG002
+        """Return None, because points are indexed under leaf cells only."""
         return None
 
 
 class Target(Struct, frozen=True):
-    """What is searched for.
+    """The parameters of a nearest-neighbor search.
 
     Args:
-        access: The index, with the bounds of its other fields.
-        field: Number of its geospatial field.
-        space: How it divides the world.
-        least, most: Distances to keep within.
-        distance: Of a document, None without a geometry within the limits.
-
+        access: The index, with the bounds on its other fields.
+        field: The position of the geospatial field in the key pattern.
+        space: The index's cell hierarchy.
+        min_distance, max_distance: The range of distances to return.
+        distance: Computes a document's distance, or None if it has no geometry in that range.
     """
 
     access: Access
     field: int
     space: Space
-    least: float
-    most: float
+    min_distance: float
+    max_distance: float
     distance: Callable[[Document], float | None]
 
 
 class Nearest(Stage):
-    """Records by their distance from a point, the nearest first."""
+    """The GEO_NEAR stage: returns records in order of increasing distance."""
 
     __slots__ = (
-        "_collection", "_filter", "_measured", "_order", "_seen", "_target", "_waiting", "cells",
+        "_collection",
+        "_filter",
+        "_measured",
+        "_queue",
+        "_seen",
+        "_sequence",
+        "_target",
+        "cells",
     )  # fmt: skip
 
     def __init__(self, collection: State, target: Target, selector: Selector) -> None:
@@ -159,81 +157,81 @@ class Nearest(Stage):
         self._collection = collection
         self._target = target
         self._filter = selector
-        self._order = 0
-        self._waiting: list[tuple[float, int, Any]] = []
+        self._sequence = 0
+        self._queue: list[tuple[float, int, Any]] = []
         self._measured: list[tuple[float, int, Record]] = []
         self._seen: set[int] = set()
         self.cells = 0
         for root in target.space.roots:
-            self._wait(root)
+            self._enqueue(root)
 
-    def _wait(self, cell: Any) -> None:
+    def _enqueue(self, cell: Any) -> None:
         target = self._target
         nearest = target.space.nearest(cell)
-        if nearest <= target.most and target.space.farthest(cell) >= target.least:
-            self._order += 1
-            heapq.heappush(self._waiting, (nearest, self._order, cell))
+        if nearest <= target.max_distance and target.space.farthest(cell) >= target.min_distance:
+            self._sequence += 1
+            heapq.heappush(self._queue, (nearest, self._sequence, cell))
 
     def pull(self, want: int) -> list[Record]:
-        """Look into cells for about so much work; return records whose turn has come."""
+        """Do about `want` units of work and return the records whose rank is now certain."""
         rows: list[Record] = []
         budget = want
         while budget > 0 and len(rows) < want:
-            limit = self._waiting[0][0] if self._waiting else math.inf
+            limit = self._queue[0][0] if self._queue else math.inf
             if self._measured and self._measured[0][0] <= limit:
                 record = self._latest(heapq.heappop(self._measured)[2])
                 rows += [record] if record is not None else []
                 continue
-            if not self._waiting:
+            if not self._queue:
                 self.done = True
                 break
-            nearest, _order, next_one = heapq.heappop(self._waiting)
-            if isinstance(next_one, IndexScan):
-                budget -= self._go_on(nearest, next_one)
+            nearest, _sequence, cell_or_scan = heapq.heappop(self._queue)
+            if isinstance(cell_or_scan, IndexScan):
+                budget -= self._continue_scan(nearest, cell_or_scan)
             else:
-                budget -= self._look_into(nearest, next_one)
+                budget -= self._expand(nearest, cell_or_scan)
         self.advanced += len(rows)
         return rows
 
-    def _look_into(self, nearest: float, cell: Any) -> int:
-        """Measure what is in a cell, or let its parts wait; return the work done."""
+    def _expand(self, nearest: float, cell: Any) -> int:
+        """Measure the entries of a cell, or enqueue its children. Return the work done."""
         space = self._target.space
-        parts = list(space.parts(cell))
+        children = list(space.children(cell))
         self.cells += 1
         scan = self._scan(space.span(cell))
-        if not parts:
-            return self._go_on(nearest, scan)
+        if not children:
+            return self._continue_scan(nearest, scan)
         found: list[int] = []
-        while not scan.done and len(found) <= FEW:
-            found += [rid for _, rid in scan.pull(FEW + 1 - len(found))]
+        while not scan.done and len(found) <= SPLIT_THRESHOLD:
+            found += [rid for _, rid in scan.pull(SPLIT_THRESHOLD + 1 - len(found))]
         self.keys_examined += scan.keys_examined
         work = len(found) + 1
-        if len(found) > FEW:
-            own = space.own(cell)
-            if own is not None:
-                work += self._go_on(nearest, self._scan(own))
-            for part in parts:
-                self._wait(part)
+        if len(found) > SPLIT_THRESHOLD:
+            own_span = space.own_span(cell)
+            if own_span is not None:
+                work += self._continue_scan(nearest, self._scan(own_span))
+            for part in children:
+                self._enqueue(part)
         else:
             for rid in found:
                 self._measure(rid)
         self.works += work
         return work
 
-    def _go_on(self, nearest: float, scan: IndexScan) -> int:
-        """Measure the next entries of a scan; what is left waits where it was."""
+    def _continue_scan(self, nearest: float, scan: IndexScan) -> int:
+        """Measure the next batch of a scan, and requeue the scan if it has more entries."""
         before = scan.keys_examined
         for _, rid in scan.pull(_SCAN_KEYS):
             self._measure(rid)
         if not scan.done:
-            self._order += 1
-            heapq.heappush(self._waiting, (nearest, self._order, scan))
+            self._sequence += 1
+            heapq.heappush(self._queue, (nearest, self._sequence, scan))
         work = scan.keys_examined - before
         self.keys_examined += work
         return work + 1
 
     def _scan(self, span: tuple[int, int]) -> IndexScan:
-        """Return a scan of the entries between two numbers."""
+        """Return a scan of the index entries in a range of cell ids."""
         access = self._target.access
         fields = list(access.bounds.fields)
         fields[self._target.field] = FieldBounds((span_interval(*span),))
@@ -253,7 +251,7 @@ class Nearest(Stage):
             heapq.heappush(self._measured, (distance, rid, record))
 
     def _latest(self, record: Record) -> Record | None:
-        """Return a record as it is now; one that was changed keeps its place if it matches."""
+        """Return a record's latest version. A modified record keeps its rank if it matches."""
         current = self._collection.get(record.rid)
         if current is None or current is record:
             return current
@@ -261,7 +259,6 @@ class Nearest(Stage):
         return current if distance is not None and self._filter.matches(current) else None
 
     def counters(self) -> Document:
-        """Tell what was looked at."""
         return {
             "keysExamined": self.keys_examined,
             "docsExamined": self.docs_examined,

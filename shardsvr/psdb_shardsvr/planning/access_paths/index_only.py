@@ -1,17 +1,17 @@
-"""Queries that an index answers without documents: covered projections, counts, distinct."""
+"""Index-only plans: covered projections, count scans and distinct scans."""
 
 from __future__ import annotations
 
 from psdb_query.bounds.index import Predicates
 from psdb_query.projection import Projection
 from psdb_shardsvr.planning import nodes
-from psdb_shardsvr.planning.access import Candidate
-from psdb_shardsvr.planning.indexes import PLACES, Access, access_of, fields_of, usable_indexes
+from psdb_shardsvr.planning.access_paths.enumeration import Candidate
+from psdb_shardsvr.planning.indexes import GEO_KINDS, Access, access_of, fields_of, usable_indexes
 from psdb_shardsvr.planning.query import Query
 
 
 def is_simple(projection: Projection) -> bool:
-    """Tell whether a projection keeps or drops whole top-level fields only."""
+    """Return whether a projection only includes or excludes whole top-level fields."""
     if projection.added or projection.needs_meta or projection.needs_position:
         return False
     paths = projection.paths if projection.kind == "inclusion" else projection.removed
@@ -19,7 +19,7 @@ def is_simple(projection: Projection) -> bool:
 
 
 def covered(query: Query, candidate: Candidate) -> nodes.Node | None:
-    """Return the plan without a fetch, if the index has all that the projection shows."""
+    """Return a covered plan (no FETCH) if the index holds every projected field, else None."""
     projection, access = query.projection, candidate.access
     if projection is None or access is None or projection.kind != "inclusion":
         return None
@@ -39,8 +39,8 @@ def covered(query: Query, candidate: Candidate) -> nodes.Node | None:
 
 
 def _keeps_values(access: Access) -> bool:
-    """Tell whether the keys are the values themselves: neither hashed nor collated."""
-    if access.index.kind in PLACES:
+    """Return whether the index keys are the original values, neither hashed nor collated."""
+    if access.index.kind in GEO_KINDS:
         return False
     return access.index.collation is None and all(
         column.point_key is None for column in access.columns
@@ -48,7 +48,7 @@ def _keeps_values(access: Access) -> bool:
 
 
 def candidate(query: Query, predicates: Predicates) -> Candidate | None:
-    """Return the plan that counts entries, or meets each value of a field once."""
+    """Return a COUNT_SCAN or DISTINCT_SCAN plan, or None if no index supports one."""
     for index in usable_indexes(query):
         if query.distinct is None or query.distinct in index.key_pattern:
             access = access_of(query, index, predicates)
@@ -60,7 +60,7 @@ def candidate(query: Query, predicates: Predicates) -> Candidate | None:
 
 
 def of_access(query: Query, access: Access) -> Candidate | None:
-    """Return the count or the distinct values by one index, if it answers the whole filter."""
+    """Return a count or distinct scan over one index if its bounds enforce the whole filter."""
     if not access.exact or not access.same_collation:
         return None
     if query.count:
@@ -70,20 +70,23 @@ def of_access(query: Query, access: Access) -> Candidate | None:
 
 
 def _distinct(query: Query, access: Access) -> nodes.Node | None:
-    """Return the scan that skips from value to value of the field."""
+    """Return a scan that seeks from each distinct value of the field to the next."""
     assert query.distinct is not None
     index = access.index
-    at = list(index.key_pattern).index(query.distinct)
-    if any(field.mask for field in fields_of(index)) or access.columns[at].point_key is not None:
+    position = list(index.key_pattern).index(query.distinct)
+    if (
+        any(field.mask for field in fields_of(index))
+        or access.columns[position].point_key is not None
+    ):
         return None
     if index.partial is not None and not access.is_useful:
         return None
     if access.ranges.check is not None or index.collation is not None:
         return None
-    leading = access.bounds.fields[:at]
+    leading = access.bounds.fields[:position]
     if not all(part.is_points and len(part.intervals) == 1 for part in leading):
         return None
-    descending = tuple(column.descending for column in access.columns[: at + 1])
+    descending = tuple(column.descending for column in access.columns[: position + 1])
     scan = nodes.DistinctScan(index, access.bounds, access.ranges, descending)
-    shown = {"_id": 0, query.distinct: 1} if query.distinct != "_id" else {"_id": 1}
-    return nodes.Project(scan, shown, "PROJECTION_COVERED")
+    projection_spec = {"_id": 0, query.distinct: 1} if query.distinct != "_id" else {"_id": 1}
+    return nodes.Project(scan, projection_spec, "PROJECTION_COVERED")

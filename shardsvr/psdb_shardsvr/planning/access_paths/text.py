@@ -1,8 +1,9 @@
-"""`$text`: plans over a text index.
+"""Plans for `$text` queries.
 
-A term of the search is a range of the index. Where no score is asked for, a document is fetched
-when the first of its terms is met; for scores all entries of all terms are read first, and added
-up. What the terms do not tell (phrases, negations, case and marks) is tested on the document.
+Each search term is a range of the text index. If scores are not needed, a document is fetched as
+soon as one of its terms is found. Otherwise all entries for all terms are read first and their
+scores are summed. Conditions that the index cannot decide (phrases, negations, case and diacritics)
+are checked on the document.
 """
 
 from __future__ import annotations
@@ -22,19 +23,27 @@ from psdb_query.filters.filter import walk
 from psdb_query.text.languages import find_language
 from psdb_query.text.scoring import TextFields
 from psdb_query.text.search import Search, parse_search
-from psdb_shardsvr.planning import access, nodes, stages
-from psdb_shardsvr.planning.access import Candidate
-from psdb_shardsvr.planning.indexes import PLANNER, access_of, is_whole, shape_of, usable_indexes
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.access_paths import enumeration
+from psdb_shardsvr.planning.access_paths.enumeration import Candidate
+from psdb_shardsvr.planning.indexes import (
+    PLANNER_ERROR_PREFIX,
+    access_of,
+    layout_of,
+    satisfies_partial_filter,
+    usable_indexes,
+)
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages import Selector, Stage
-from psdb_shardsvr.planning.stages_text import TextOr
+from psdb_shardsvr.planning.stages import scanning
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage
+from psdb_shardsvr.planning.stages.text_scores import TextOr
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.text import TERM, fields_of_text
 
 
 class TextMatch(Node, Struct, frozen=True):
-    """Documents that a text index finds; the stage is the child's."""
+    """The root of a text search. It has no stage of its own."""
 
     child: Node
     index: Index
@@ -44,11 +53,9 @@ class TextMatch(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show what is searched for."""
         search = self.search
         return {
             "indexPrefix": self.prefix,
@@ -63,12 +70,11 @@ class TextMatch(Node, Struct, frozen=True):
         }
 
     def open(self, query: Query) -> Stage:
-        """Make the child's stage."""
         return self.child.open(query)
 
 
 class FetchText(Node, Struct, frozen=True):
-    """Records of a text index's entries, each once."""
+    """Fetches the records of text index entries."""
 
     child: Node
     filter: tree.Node | None
@@ -77,21 +83,18 @@ class FetchText(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The one child."""
         return (self.child,)
 
     def describe(self) -> Document:
-        """Show what the index does not answer."""
         return nodes.filter_field(self.filter)
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
         selector = selector_of(query, is_plain=self.is_plain)
-        return stages.Fetch(self.child.open(query), query.state, selector)
+        return scanning.Fetch(self.child.open(query), query.state, selector)
 
 
 class ScoredText(Node, Struct, frozen=True):
-    """Records of a text index's entries, with their scores."""
+    """Fetches the records of text index entries and computes their scores."""
 
     scans: tuple[nodes.IndexScan, ...]
     filter: tree.Node | None
@@ -100,63 +103,61 @@ class ScoredText(Node, Struct, frozen=True):
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
-        """The scans."""
         return self.scans
 
     def describe(self) -> Document:
-        """Show what the index does not answer."""
         return nodes.filter_field(self.filter)
 
     def open(self, query: Query) -> Stage:
-        """Make the stage."""
         scans = [scan.open(query) for scan in self.scans]
-        heads = [scan.ranges.ranges[0][0] for scan in self.scans]
+        prefixes = [scan.ranges.ranges[0][0] for scan in self.scans]
         selector = selector_of(query, is_plain=self.is_plain)
-        return TextOr(query.state, scans, heads, selector)
+        return TextOr(query.state, scans, prefixes, selector)
 
 
 def selector_of(query: Query, *, is_plain: bool) -> Selector | None:
-    """Return what fetched documents have to match; entries answer a plain search."""
-    chosen = query.filter.answered_by_index() if is_plain else query.filter
-    return None if chosen.is_trivial else Selector(chosen, query.env)
+    """Return the filter for fetched documents. A plain search needs no `$text` recheck."""
+    filter_ = query.filter.answered_by_index() if is_plain else query.filter
+    return None if filter_.is_trivial else Selector(filter_, query.env)
 
 
 def candidate(query: Query, predicates: Predicates) -> Candidate:
-    """Return the plan of a query with `$text`, and let its filter test documents.
+    """Return the plan for a `$text` query, and rewrite `query.filter` to evaluate `$text`.
 
     Raises:
-        MongoError: 27 without a text index, 2 for a language that is not known and for a hint,
-            291 if the index begins with other fields that are not fixed to a value, or `$text`
-            is in an `$or` that has a branch without an index.
-
+        MongoError: IndexNotFound (27) if there is no text index. BadValue (2) for a hint or an
+            unknown language. NoQueryExecutionPlans (291) if a prefix field of the index has no
+            equality predicate, or if `$text` is in an `$or` that has an unindexed branch.
     """
     node = query.filter.text
     assert node is not None
     if query.hint:
         raise MongoError(Code.BAD_VALUE, "text and hint not allowed in same query")
-    _refuse_negated(query.filter.tree)
+    _reject_negated(query.filter.tree)
     index = _text_index(query)
-    if not is_whole(query, index, predicates):
+    if not satisfies_partial_filter(query, index, predicates):
         raise MongoError(
             Code.NO_QUERY_EXECUTION_PLANS,
-            PLANNER + "the text index is partial, and the query does not keep to its filter",
+            PLANNER_ERROR_PREFIX + "the query does not imply the filter of the partial text index",
         )
     fields = fields_of_text(index.spec)
     search = _search(node, fields)
-    query.shown = query.filter.tree
+    query.original_tree = query.filter.tree
     query.filter = query.filter.with_text(lambda document: fields.matches(document, search))
     if any(conjunct is node for conjunct in predicates.conjuncts):
         return Candidate(_text_node(query, index, search, predicates, node))
     return Candidate(_union(query, index, search, predicates))
 
 
-def _refuse_negated(node: tree.Node) -> None:
-    """Raise 2 for a `$text` within `$nor`."""
-    if isinstance(node, tree.Nor) and any(isinstance(one, tree.Text) for one in walk(node)):
+def _reject_negated(node: tree.Node) -> None:
+    """Raise BadValue (2) if `$text` appears inside `$nor`."""
+    if isinstance(node, tree.Nor) and any(
+        isinstance(descendant, tree.Text) for descendant in walk(node)
+    ):
         raise MongoError(Code.BAD_VALUE, "text expression not allowed in nor")
     if isinstance(node, (tree.And, tree.Or)):
         for child in node.children:
-            _refuse_negated(child)
+            _reject_negated(child)
 
 
 def _text_index(query: Query) -> Index:
@@ -165,7 +166,8 @@ def _text_index(query: Query) -> Index:
             return index
     if any(index.kind == "text" for index in query.collection.indexes.values()):
         raise MongoError(
-            Code.NO_QUERY_EXECUTION_PLANS, PLANNER + "need exactly one text index for $text query"
+            Code.NO_QUERY_EXECUTION_PLANS,
+            PLANNER_ERROR_PREFIX + "need exactly one text index for $text query",
         )
     raise MongoError(Code.INDEX_NOT_FOUND, "text index required for $text query")
 
@@ -188,7 +190,7 @@ def _text_node(
 ) -> Node:
     scans, prefix = _scans(index, search, predicates)
     rest = [node for node in predicates.conjuncts if node is not text]
-    residual = access.joined(rest)
+    residual = enumeration.conjunction(rest)
     child: Node
     if query.needs_meta:
         child = ScoredText(scans, residual, search.is_plain)
@@ -203,23 +205,30 @@ def _text_node(
 def _scans(
     index: Index, search: Search, predicates: Predicates
 ) -> tuple[tuple[nodes.IndexScan, ...], Document]:
-    """Return a scan for each term, and the values to which the fields before are fixed."""
+    """Return one scan per term, and the equality values of the index's prefix fields."""
     names = list(index.key_pattern)
-    ahead = names[: names.index(TERM)]
-    found = index_bounds(predicates, [IndexField(name) for name in ahead]).fields if ahead else ()
+    prefix_fields = names[: names.index(TERM)]
+    found = (
+        index_bounds(predicates, [IndexField(name) for name in prefix_fields]).fields
+        if prefix_fields
+        else ()
+    )
     if any(not part.is_points or len(part.intervals) != 1 for part in found):
         raise MongoError(
             Code.NO_QUERY_EXECUTION_PLANS,
-            PLANNER + "failed to use text index to satisfy $text query (if text index is "
+            PLANNER_ERROR_PREFIX
+            + "failed to use text index to satisfy $text query (if text index is "
             "compound, are equality predicates given for all prefix fields?)",
         )
-    prefix = {name: part.intervals[0].low_value for name, part in zip(ahead, found, strict=True)}
-    columns = shape_of(index).columns
+    prefix = {
+        name: part.intervals[0].low_value for name, part in zip(prefix_fields, found, strict=True)
+    }
+    columns = layout_of(index).columns
     scans = []
     for term in search.bounds:
         fields = [*found, FieldBounds((intervals.point(term),))]
         fields += [intervals.UNBOUNDED] * (len(names) - len(fields))
-        # Without the fields behind the term a range begins where the scores do.
+        # Omit the fields after the term, so that the range's lower bound ends where scores begin.
         count = len(found) + 1
         ranges = key_ranges(fields[:count], columns[:count])
         scans.append(nodes.IndexScan(index, tuple(fields), ranges, index.key_pattern))
@@ -227,40 +236,41 @@ def _scans(
 
 
 def _union(query: Query, index: Index, search: Search, predicates: Predicates) -> Node:
-    """Return the plan of a `$text` that is one branch of an `$or`: each has to have an index."""
+    """Return the plan for `$text` in a branch of `$or`. Every branch must have an index."""
     for conjunct in predicates.conjuncts:
         if not isinstance(conjunct, tree.Or):
             continue
         rest = [node for node in predicates.conjuncts if node is not conjunct]
         branches: list[Any] = []
         for child in conjunct.children:
-            whole = Predicates(tree.And((child, *rest)), query.env)
-            branches.append(_branch(query, index, search, child, whole))
+            all_predicates = Predicates(tree.And((child, *rest)), query.env)
+            branches.append(_branch(query, index, search, child, all_predicates))
         if all(branch is not None for branch in branches):
-            return _joined(branches, predicates)
+            return _fetch_union(branches, predicates)
     raise MongoError(
         Code.NO_QUERY_EXECUTION_PLANS,
-        PLANNER + "Failed to produce a solution for TEXT under OR "
+        PLANNER_ERROR_PREFIX + "Failed to produce a solution for TEXT under OR "
         "- other non-TEXT clauses under OR have to be indexed as well.",
     )
 
 
 def _branch(
-    query: Query, index: Index, search: Search, child: tree.Node, whole: Predicates
+    query: Query, index: Index, search: Search, child: tree.Node, all_predicates: Predicates
 ) -> Node | None:
-    own = Predicates(child, query.env)
-    if any(isinstance(node, tree.Text) for node in own.conjuncts):
-        scans, _prefix = _scans(index, search, whole)
+    branch_predicates = Predicates(child, query.env)
+    if any(isinstance(node, tree.Text) for node in branch_predicates.conjuncts):
+        scans, _prefix = _scans(index, search, all_predicates)
         return nodes.Or(scans) if scans else nodes.Eof()
     found = [
-        one
+        index_access
         for other in usable_indexes(query)
-        if (one := access_of(query, other, own)) is not None and one.is_useful
+        if (index_access := access_of(query, other, branch_predicates)) is not None
+        and index_access.is_useful
     ]
-    return min(found, key=access.tightness).scan() if found else None
+    return min(found, key=enumeration.selectivity_rank).scan() if found else None
 
 
-def _joined(branches: list[Node], predicates: Predicates) -> Node:
-    """Return the records of several index nodes, each once, tested as a whole."""
-    residual = access.residual_of(predicates, frozenset())
+def _fetch_union(branches: list[Node], predicates: Predicates) -> Node:
+    """Return a node that fetches the union of the branches and applies the whole filter."""
+    residual = enumeration.residual_of(predicates, frozenset())
     return FetchText(nodes.Or(tuple(branches)), residual, is_plain=False)

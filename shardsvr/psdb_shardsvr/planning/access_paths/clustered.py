@@ -1,8 +1,8 @@
-"""Plans over a clustered collection: its documents lie in the order of their `_id`.
+"""Plans for clustered collections, whose natural order is `_id` order.
 
-Here records lie in the order of their insertion, whatever the collection, and the tree of `_id`s
-gives the other order. So a plan of an ordinary collection becomes one of a clustered one: a scan
-of all documents goes along that tree, and so does a scan of the `_id_` index (`CLUSTERED_IXSCAN`).
+PSDB stores the records of every collection in insertion order, and the `_id` index provides `_id`
+order. A plan for a clustered collection is therefore derived from an ordinary plan: both a
+collection scan and a scan of the `_id_` index (`CLUSTERED_IXSCAN`) traverse the `_id` index.
 """
 
 from __future__ import annotations
@@ -16,18 +16,19 @@ from psdb_base.values import Document
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
-from psdb_shardsvr.planning import nodes, stages
-from psdb_shardsvr.planning.access import Candidate
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages import Selector, Stage
+from psdb_shardsvr.planning.stages import scanning
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import IdIndex
 
 _ALL: Final = KeyRanges(((b"\x00", b"\xff"),), None, 0)
 
 
 class ClusteredScan(Node, Struct, frozen=True):
-    """Documents in the order of their `_id`, those within bounds."""
+    """A scan in `_id` order, optionally within bounds."""
 
     index: IdIndex
     filter: tree.Node | None
@@ -37,11 +38,9 @@ class ClusteredScan(Node, Struct, frozen=True):
 
     @property
     def stage(self) -> str:  # type: ignore[override]
-        """Tell a scan of everything from one within bounds."""
         return "COLLSCAN" if self.bounds is None else "CLUSTERED_IXSCAN"
 
     def describe(self) -> Document:
-        """Show filter, direction and the ends of the scan."""
         document = nodes.filter_field(self.filter)
         document["direction"] = "backward" if self.reverse else "forward"
         if self.bounds is not None and self.bounds.intervals:
@@ -50,16 +49,15 @@ class ClusteredScan(Node, Struct, frozen=True):
         return document
 
     def open(self, query: Query) -> Stage:
-        """Make the stages."""
         if self.bounds is None:
             query.collection.scans += 1
-        scan = stages.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
-        chosen = None if query.filter.is_trivial else Selector(query.filter, query.env)
-        return stages.Fetch(scan, query.state, chosen)
+        scan = scanning.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
+        selector = None if query.filter.is_trivial else Selector(query.filter, query.env)
+        return scanning.Fetch(scan, query.state, selector)
 
 
-def adapted(query: Query, candidate: Candidate) -> Candidate:
-    """Return a candidate as a clustered collection runs it."""
+def adapt(query: Query, candidate: Candidate) -> Candidate:
+    """Rewrite a candidate's collection scan or `_id` index scan as a clustered scan."""
     index = query.collection.id_index
     node = candidate.node
     if index is None:

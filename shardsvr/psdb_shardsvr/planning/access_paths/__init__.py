@@ -1,0 +1,1 @@
+"""Access paths: the candidate plans for each kind of index, hint and collection."""

@@ -1,0 +1,169 @@
+"""Index bounds for wildcard indexes.
+
+A wildcard key consists of the path (without array positions) followed by the value, so a predicate
+on a covered path is planned as if the index were `{$_path: 1, <path>: 1}`. An object is indexed
+under the paths of its fields. If an object may match, or the path contains an array position, the
+scan therefore covers all keys at and below the path. Missing fields have no keys, so the index
+cannot find them. The fields that precede the wildcard in a compound index can also be used on their
+own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from psdb_base import order
+from psdb_base.paths import array_index
+from psdb_query.bounds import intervals as bounds
+from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
+from psdb_query.bounds.intervals import FieldBounds, Interval
+from psdb_query.bounds.ranges import Column, key_ranges
+from psdb_shardsvr.planning.indexes import Access, same_collation
+from psdb_shardsvr.planning.query import Query
+from psdb_store.indexes.index import Index
+from psdb_store.indexes.keys import is_descending
+from psdb_store.indexes.wildcard_specifications import projected_paths
+
+PATH: Final = "$_path"
+"""The name that `explain` gives to the path component of a key."""
+
+_OBJECTS: Final = (
+    Interval((order.key({}), 1), (order.bracket(order.RANK_OBJECT)[1], 0), None, None),
+)
+"""The interval of all non-empty objects."""
+
+
+def accesses(query: Query, index: Index, predicates: Predicates) -> Iterator[Access]:
+    """Yield one index access for each queried path that the wildcard index covers."""
+    if index.partial is not None or not same_collation(index.collation, query.collation):
+        return
+    names = list(index.key_pattern)
+    wildcard_position = next(
+        n for n, name in enumerate(names) if name == "$**" or name.endswith(".$**")
+    )
+    if wildcard_position and names[0] not in predicates.by_path:
+        return
+    is_served = False
+    for path in predicates.by_path:
+        root = _without_positions(path)
+        if path not in names and root and covers(index.spec, names[wildcard_position], root):
+            found = _access(index, predicates, names, wildcard_position, path)
+            if found is not None:
+                is_served = True
+                yield found
+    if wildcard_position and not is_served:
+        yield _prefix_access(index, predicates, names, wildcard_position)
+
+
+def _without_positions(path: str) -> str:
+    """Truncate a path before its first component that could be an array position."""
+    parts = path.split(".")
+    last = next((n for n, part in enumerate(parts) if array_index(part) is not None), len(parts))
+    return ".".join(parts[:last])
+
+
+def _access(
+    index: Index, predicates: Predicates, names: list[str], wildcard_position: int, path: str
+) -> Access | None:
+    multikey_mask = -1 if index.multikey else 0
+    fields = [
+        IndexField(
+            path if n == wildcard_position else name,
+            multikey_mask & ((1 << (name.count(".") + 1)) - 1),
+        )
+        for n, name in enumerate(names)
+    ]
+    if index.multikey:
+        fields[wildcard_position] = IndexField(path, (1 << (path.count(".") + 1)) - 1)
+    found = index_bounds(predicates, fields, index.collation)
+    value = found.fields[wildcard_position]
+    root = _without_positions(path)
+    objects = bounds.intersect(value.intervals, _OBJECTS)
+    if root != path or objects:
+        # Comparing with an object needs the whole object, which no single key holds.
+        if not value.present or (objects and not _is_all_objects(objects)):
+            return None
+        parts = (
+            *found.fields[:wildcard_position],
+            _subtree(root),
+            bounds.UNBOUNDED,
+            *found.fields[wildcard_position + 1 :],
+        )
+        return _build_access(index, parts, names, wildcard_position, root)
+    if bounds.contains(value.intervals, bounds.NULL_KEY) and not value.present:
+        return None
+    path_bounds = FieldBounds((bounds.point(path),))
+    parts = (*found.fields[:wildcard_position], path_bounds, *found.fields[wildcard_position:])
+    exact = not index.multikey and len(found.answered) == len(predicates.conjuncts)
+    return _build_access(index, parts, names, wildcard_position, path, found.answered, exact=exact)
+
+
+def _is_all_objects(intervals: bounds.Intervals) -> bool:
+    (all_objects,) = _OBJECTS
+    return any(part.low <= all_objects.low and part.high >= all_objects.high for part in intervals)
+
+
+def _subtree(path: str) -> FieldBounds:
+    """Return the bounds that cover a path and all its subpaths."""
+    low, high = f"{path}.", f"{path}/"  # "/" is the character after "."
+    below = Interval((order.key(low), 0), (order.key(high), 0), low, high)
+    return FieldBounds((bounds.point(path), below))
+
+
+def _prefix_access(
+    index: Index, predicates: Predicates, names: list[str], wildcard_position: int
+) -> Access:
+    """Return an access that is bounded only by the fields preceding the wildcard."""
+    multikey_mask = -1 if index.multikey else 0
+    fields = [
+        IndexField(name, multikey_mask & ((1 << (name.count(".") + 1)) - 1))
+        for name in names[:wildcard_position]
+    ]
+    prefix_bounds = index_bounds(predicates, fields, index.collation).fields
+    parts = (*prefix_bounds, *[bounds.UNBOUNDED] * (len(names) - wildcard_position + 1))
+    return _build_access(index, parts, names, wildcard_position, names[wildcard_position])
+
+
+def _build_access(
+    index: Index,
+    parts: tuple[FieldBounds, ...],
+    names: list[str],
+    wildcard_position: int,
+    path: str,
+    answered: frozenset[int] = frozenset(),
+    *,
+    exact: bool = False,
+) -> Access:
+    """Build an access from field bounds, in which the path's bounds precede the value's."""
+    all_bounds = IndexBounds(parts, answered, present=True)
+    columns = tuple(Column(descending=is_descending(index.key_pattern[name])) for name in names)
+    columns = (*columns[:wildcard_position], Column(), *columns[wildcard_position:])
+    pattern: dict[str, Any] = {}
+    for n, name in enumerate(names):
+        if n == wildcard_position:
+            pattern[PATH] = 1
+            pattern[path] = index.key_pattern[name]
+        else:
+            pattern[name] = index.key_pattern[name]
+    return Access(
+        index, all_bounds, key_ranges(parts, columns), columns, exact, same_collation=False,
+        pattern=pattern,
+    )  # fmt: skip
+
+
+def covers(spec: dict[str, Any], wildcard: str, path: str) -> bool:
+    """Return whether a wildcard index covers a path."""
+    if any(array_index(part) is not None for part in path.split(".")):
+        return False
+    if wildcard != "$**":
+        root = wildcard[: -len(".$**")]
+        return path == root or path.startswith(root + ".")
+    paths = projected_paths(spec.get("wildcardProjection") or {})
+    with_id = paths.pop("_id", False)
+    if path == "_id" or path.startswith("_id."):
+        return with_id
+    if not paths:
+        return not with_id  # `{_id: true}` alone includes no other field
+    within = any(path == name or path.startswith(name + ".") for name in paths)
+    return within == any(paths.values())

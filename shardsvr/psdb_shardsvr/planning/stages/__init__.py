@@ -1,0 +1,1 @@
+"""Execution stages: the pull-based iterators that run a query plan."""
