@@ -1,1 +1,1 @@
-"""Floor 3: the query language as pure functions: filters, updates, projections, stages."""
+"""The MongoDB query language as pure functions: filters, updates, projections and pipelines."""

@@ -1,7 +1,7 @@
-"""What a compilation is given (`CompileContext`) and what an evaluation is given (`Env`).
+"""The compile-time context (`CompileContext`) and runtime environment (`Env`) of queries.
 
-Both are plain values: the query language has no clock, randomness or I/O of its own. Whoever
-runs an operation makes one context per command and one environment per execution.
+Both are plain values, because the query language has no clock, randomness or I/O of its own. The
+caller creates one context per command and one environment per execution.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from msgspec.structs import replace
 Env: TypeAlias = dict[str, Any]
 """Runtime variables by name, without `$$`.
 
-System variables are in capitals: `NOW`, `CLUSTER_TIME` (absent on a standalone), `USER_ROLES`,
-and `ROOT` only where `$$CURRENT` was bound to something else. User variables (`let` options,
-`$let`, `$map`, …) begin with a small letter, so the two never meet.
+System variables are uppercase: `NOW`, `CLUSTER_TIME` (absent on a standalone), `USER_ROLES`, and
+`ROOT` (present only while `$$CURRENT` is rebound). User variables (from `let` options, `$let`,
+`$map` and so on) cannot begin with an uppercase letter, so the two kinds never collide.
 """
 
 Evaluate: TypeAlias = Callable[[Any, Env], Any]
@@ -27,25 +27,27 @@ Evaluate: TypeAlias = Callable[[Any, Env], Any]
 
 
 SCRIPT: Final = "$script"
-"""Stands among an expression's `variables` when it calls JavaScript or loops over arrays, so that
-one document may take long (no variable is named so)."""
+"""A pseudo-variable that marks an expression as potentially slow for a single document.
+
+It appears in `Expr.variables` if the expression calls JavaScript or loops over arrays. No real
+variable can have this name.
+"""
 
 
 class Collation(Protocol):
-    """A string order other than the binary one."""
+    """A string ordering other than binary comparison."""
 
     def sort_key(self, text: str) -> bytes:
-        """Return bytes that compare as the texts do; equal bytes mean equal texts."""
+        """Return a key that sorts like the string. Equal keys mean that strings compare equal."""
         ...
 
 
 class ScriptEngine(Protocol):
-    """Compiles JavaScript; what it returns raises 139 for what a script throws.
+    """A JavaScript compiler. Exceptions in scripts are raised as JSInterpreterFailure (139).
 
     Attributes:
-        used: What was compiled in its context should be evaluated away from the event loop:
-            it calls scripts, or loops over arrays.
-
+        used: Whether something compiled in this context calls scripts or loops over arrays, and
+            should therefore be evaluated off the event loop.
     """
 
     used: bool
@@ -57,22 +59,21 @@ class ScriptEngine(Protocol):
         ...
 
     def compile_function(self, source: str) -> Callable[[list[Any]], Any]:
-        """Compile a function of a list of arguments."""
+        """Compile a JavaScript function to a callable that takes a list of arguments."""
         ...
 
 
 class CompileContext(Struct, frozen=True):
-    """What the meaning of a query depends on, besides its text.
+    """The settings that affect how a query is compiled.
 
     Args:
-        collation: Order of strings; None is the simple binary comparison.
-        variables: User variables in scope (without `$$`).
-        random: Returns a float in [0, 1) for `$rand` and `$sampleRate`; None refuses them.
-        javascript: The script engine for `$function` and `$where`; None means scripting is off.
-        api_strict: Refuse operators outside the Stable API (`apiStrict: true`).
-        fold: Evaluate constant subtrees at compile time (off only to test that it is the same).
-        current_rebound: `$$CURRENT` may differ from `$$ROOT`, which then stands in the Env.
-
+        collation: The string ordering, or None for simple binary comparison.
+        variables: The user variables in scope, without `$$`.
+        random: Returns a float in [0, 1) for `$rand` and `$sampleRate`. None rejects them.
+        javascript: The script engine for `$function` and `$where`. None disables scripting.
+        api_strict: Whether to reject operators outside the Stable API (`apiStrict: true`).
+        fold: Whether to fold constants. Disabling it must not change the results.
+        current_rebound: Whether `$$CURRENT` may differ from `$$ROOT`, which is then in the `Env`.
     """
 
     collation: Collation | None = None
@@ -84,7 +85,7 @@ class CompileContext(Struct, frozen=True):
     current_rebound: bool = False
 
     def binding(self, *names: str) -> CompileContext:
-        """Return this context with further variables in scope."""
+        """Return a copy of this context with additional variables in scope."""
         return replace(self, variables=self.variables.union(names))
 
     def rebinding_current(self, *names: str) -> CompileContext:
@@ -93,7 +94,7 @@ class CompileContext(Struct, frozen=True):
 
 
 DEFAULT_CONTEXT: Final = CompileContext()
-"""No collation, no variables, neither randomness nor scripting."""
+"""A context with no collation, variables, randomness or scripting."""
 
 
 def make_env(
@@ -102,7 +103,7 @@ def make_env(
     let: Mapping[str, Any] | None = None,
     user_roles: list[Any] | None = None,
 ) -> Env:
-    """Make the environment of one execution; `let` holds evaluated values by variable name."""
+    """Create the environment for one execution. `let` maps names to evaluated values."""
     env: Env = dict(let or {})
     env["NOW"] = now
     if cluster_time is not None:

@@ -1,8 +1,8 @@
-"""Trigonometric and hyperbolic functions of decimals, good to Decimal128's 34 digits.
+"""Trigonometric and hyperbolic functions of decimals, accurate to Decimal128's 34 digits.
 
-Python's `decimal` has `exp`, `ln` and `sqrt`; the rest are series and identities in a context
-with enough spare digits. Results are not rounded: the caller takes 34 digits of them. Arguments
-are decimals within decimal128's range; NaN gives NaN.
+Python's `decimal` provides `exp`, `ln` and `sqrt`. The other functions are computed from series and
+identities with ample guard digits. Results are not rounded; the caller rounds them to 34 digits.
+Arguments must be within the range of Decimal128. NaN propagates.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from functools import lru_cache
 from typing import Final
 
 _DIGITS: Final = 80
-"""Twice the digits of a result and some: what is left after a cancellation is still enough."""
+"""More than twice the result's precision, so that enough digits survive cancellation."""
 _TINY: Final = -40
-"""Below this exponent of ten `f(x) = x` holds to 34 digits for the odd functions."""
+"""Below this decimal exponent, `f(x) = x` holds to 34 digits for the odd functions."""
 _WIDE: Final = decimal.Context(prec=2 * _DIGITS, Emin=-999_999, Emax=999_999, traps=[])
 _NAN: Final = Decimal("NaN")
 _INFINITY: Final = Decimal("Infinity")
@@ -30,7 +30,7 @@ def _context(digits: int) -> decimal.Context:
 
 @lru_cache(maxsize=8)
 def pi(digits: int = _DIGITS) -> Decimal:
-    """Return pi to so many digits (Gauss and Legendre)."""
+    """Return pi to the given number of digits, by the Gauss-Legendre algorithm."""
     context = _context(digits + 10)
     with decimal.localcontext(context):
         a, b, t, p = _ONE, 1 / _TWO.sqrt(), Decimal("0.25"), _ONE
@@ -47,14 +47,14 @@ def _is_tiny(x: Decimal) -> bool:
 
 
 def _reduced(x: Decimal) -> Decimal:
-    """Return x modulo 2 pi, within [-pi, pi], with all its digits right."""
+    """Reduce x modulo 2 pi to the range [-pi, pi] without losing precision."""
     digits = _DIGITS + max(0, x.adjusted() + 1)
     context = _context(digits + 20)
     return context.remainder_near(x, context.multiply(pi(digits + 10), _TWO))
 
 
-def _alternating(first: Decimal, square: Decimal, start: int, sign: int) -> Decimal:
-    """Sum first, first*square/((s+1)(s+2)), …, with signs alternating when `sign` is -1."""
+def _taylor_series(first: Decimal, square: Decimal, start: int, sign: int) -> Decimal:
+    """Sum the series first + first*square/((s+1)(s+2)) + ..., alternating if `sign` is -1."""
     total = term = first
     step = start
     while not term.is_zero() and term.adjusted() > total.adjusted() - _WIDE.prec:
@@ -64,8 +64,8 @@ def _alternating(first: Decimal, square: Decimal, start: int, sign: int) -> Deci
     return total
 
 
-def _computed(function: Callable[[Decimal], Decimal]) -> Callable[[Decimal], Decimal]:
-    """Run a function in the wide context; NaN passes through."""
+def _high_precision(function: Callable[[Decimal], Decimal]) -> Callable[[Decimal], Decimal]:
+    """Decorate a function to run in the high-precision context and to propagate NaN."""
 
     def compute(x: Decimal) -> Decimal:
         if x.is_nan():
@@ -77,35 +77,31 @@ def _computed(function: Callable[[Decimal], Decimal]) -> Callable[[Decimal], Dec
     return compute
 
 
-@_computed
+@_high_precision
 def sin(x: Decimal) -> Decimal:
-    """Sine of an angle in radians."""
     if x.is_infinite():
         return _NAN
     if _is_tiny(x):
         return x
     angle = _reduced(x)
-    return _alternating(angle, angle * angle, 1, -1)
+    return _taylor_series(angle, angle * angle, 1, -1)
 
 
-@_computed
+@_high_precision
 def cos(x: Decimal) -> Decimal:
-    """Cosine of an angle in radians."""
     if x.is_infinite():
         return _NAN
     angle = _reduced(x) if not _is_tiny(x) else Decimal(0)
-    return _alternating(_ONE, angle * angle, 0, -1)
+    return _taylor_series(_ONE, angle * angle, 0, -1)
 
 
-@_computed
+@_high_precision
 def tan(x: Decimal) -> Decimal:
-    """Tangent of an angle in radians."""
     return x if _is_tiny(x) and x.is_finite() else sin(x) / cos(x)
 
 
-@_computed
+@_high_precision
 def atan(x: Decimal) -> Decimal:
-    """Inverse tangent."""
     if x.is_infinite():
         return (pi() / 2).copy_sign(x)
     if _is_tiny(x):
@@ -125,9 +121,9 @@ def atan(x: Decimal) -> Decimal:
     return total * Decimal(1 << halvings)
 
 
-@_computed
+@_high_precision
 def asin(x: Decimal) -> Decimal:
-    """Inverse sine of -1 to 1."""
+    """Inverse sine, for x in [-1, 1]."""
     if _is_tiny(x):
         return x
     if abs(x) == 1:
@@ -135,16 +131,16 @@ def asin(x: Decimal) -> Decimal:
     return atan(x / ((1 - x) * (1 + x)).sqrt())
 
 
-@_computed
+@_high_precision
 def acos(x: Decimal) -> Decimal:
-    """Inverse cosine of -1 to 1."""
+    """Inverse cosine, for x in [-1, 1]."""
     if x == -1:
         return pi()
     return 2 * atan(((1 - x) / (1 + x)).sqrt())
 
 
 def atan2(y: Decimal, x: Decimal) -> Decimal:
-    """Angle of the point (x, y), with the signs of zeros and infinities as IEEE 754 says."""
+    """Return the angle of the point (x, y), treating zeros and infinities as IEEE 754 does."""
     if y.is_nan() or x.is_nan():
         return _NAN
     with decimal.localcontext(_WIDE):
@@ -159,29 +155,26 @@ def atan2(y: Decimal, x: Decimal) -> Decimal:
         return (pi(2 * _DIGITS) - angle if left else angle).copy_sign(y)
 
 
-@_computed
+@_high_precision
 def sinh(x: Decimal) -> Decimal:
-    """Hyperbolic sine."""
     if _is_tiny(x) or x.is_infinite():
         return x
     if abs(x) < 1:
-        return _alternating(x, x * x, 1, 1)
-    grown = x.exp()
-    return (grown - 1 / grown) / 2
+        return _taylor_series(x, x * x, 1, 1)
+    exponential = x.exp()
+    return (exponential - 1 / exponential) / 2
 
 
-@_computed
+@_high_precision
 def cosh(x: Decimal) -> Decimal:
-    """Hyperbolic cosine."""
     if x.is_infinite():
         return _INFINITY
-    grown = abs(x).exp()
-    return (grown + 1 / grown) / 2
+    exponential = abs(x).exp()
+    return (exponential + 1 / exponential) / 2
 
 
-@_computed
+@_high_precision
 def tanh(x: Decimal) -> Decimal:
-    """Hyperbolic tangent."""
     if _is_tiny(x):
         return x
     if x.is_infinite() or abs(x) > 100:
@@ -189,24 +182,23 @@ def tanh(x: Decimal) -> Decimal:
     return sinh(x) / cosh(x)
 
 
-@_computed
+@_high_precision
 def asinh(x: Decimal) -> Decimal:
-    """Inverse hyperbolic sine."""
     if _is_tiny(x) or x.is_infinite():
         return x
     size = abs(x)
     return (size + (size * size + 1).sqrt()).ln().copy_sign(x)
 
 
-@_computed
+@_high_precision
 def acosh(x: Decimal) -> Decimal:
-    """Inverse hyperbolic cosine of 1 and more."""
+    """Inverse hyperbolic cosine, for x >= 1."""
     return x if x.is_infinite() else (x + ((x - 1) * (x + 1)).sqrt()).ln()
 
 
-@_computed
+@_high_precision
 def atanh(x: Decimal) -> Decimal:
-    """Inverse hyperbolic tangent of -1 to 1."""
+    """Inverse hyperbolic tangent, for x in [-1, 1]."""
     if _is_tiny(x):
         return x
     if abs(x) == 1:

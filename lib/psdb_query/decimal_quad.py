@@ -1,7 +1,7 @@
-"""Functions of decimals rounded as MongoDB's library rounds them.
+"""Transcendental functions of decimals, rounded to match MongoDB digit for digit.
 
-It computes them as binary numbers of 113 digits, which are then written with all 34 decimal digits
-that they have, or as a plain whole number where they are one.
+MongoDB's decimal library computes them in quadruple precision (a 113-bit binary significand). It
+represents the result with all 34 decimal digits, or as a plain integer if the result is one.
 """
 
 from __future__ import annotations
@@ -16,109 +16,110 @@ from psdb_query.numeric import CONTEXT
 
 _BITS: Final = 113
 _DIGITS: Final = 34
-_TINIEST: Final = -6176
-_NOTHING: Final = Decimal((0, (0,), _TINIEST))
+_EXPONENT_MIN: Final = -6176
+_MIN_EXPONENT_ZERO: Final = Decimal((0, (0,), _EXPONENT_MIN))
 _SHIFT: Final = -40
 _WIDE: Final = decimal.Context(prec=60, Emin=-999_999, Emax=999_999, traps=[])
 
 
-def binary(number: Decimal) -> Decimal:
-    """Return the nearest number of 113 binary digits."""
+def round_to_quad(number: Decimal) -> Decimal:
+    """Round a number to the nearest value with a 113-bit significand."""
     if not number or not number.is_finite():
         return number
-    above, below = number.copy_abs().as_integer_ratio()
-    shift = above.bit_length() - below.bit_length() - _BITS
+    numerator, denominator = number.copy_abs().as_integer_ratio()
+    shift = numerator.bit_length() - denominator.bit_length() - _BITS
     while True:  # at most twice
-        divisor = below << shift if shift >= 0 else below
-        quotient, rest = divmod(above if shift >= 0 else above << -shift, divisor)
+        divisor = denominator << shift if shift >= 0 else denominator
+        quotient, remainder = divmod(numerator if shift >= 0 else numerator << -shift, divisor)
         if quotient.bit_length() <= _BITS:
             break
         shift += 1
-    quotient += 2 * rest > divisor or (2 * rest == divisor and quotient & 1)
+    quotient += 2 * remainder > divisor or (2 * remainder == divisor and quotient & 1)
     context = decimal.Context(prec=200, Emin=-999_999, Emax=999_999, traps=[])
     scaled = context.multiply(Decimal(quotient), context.power(Decimal(2), shift))
     return scaled.copy_sign(number)
 
 
 def padded(number: Decimal) -> Decimal:
-    """Write a number with 34 digits."""
+    """Round a number to 34 digits, padding with trailing zeros."""
     if not number or not number.is_finite():
         return number
     rounded = CONTEXT.plus(number)
     if not rounded or not rounded.is_finite():
         return rounded
-    quantum = Decimal((0, (1,), max(rounded.adjusted() - _DIGITS + 1, _TINIEST)))
+    quantum = Decimal((0, (1,), max(rounded.adjusted() - _DIGITS + 1, _EXPONENT_MIN)))
     return rounded.quantize(quantum, context=CONTEXT)
 
 
-def written(number: Decimal) -> Decimal:
-    """Round a result to binary, and write it as MongoDB does."""
-    found = binary(number)
-    if found and found.is_finite() and found.adjusted() < _DIGITS:
-        whole = found.to_integral_value()
-        if whole == found:
-            return whole
-    return padded(found)
+def to_result(number: Decimal) -> Decimal:
+    """Round a result to quadruple precision and give it MongoDB's decimal representation."""
+    result = round_to_quad(number)
+    if result and result.is_finite() and result.adjusted() < _DIGITS:
+        integral = result.to_integral_value()
+        if integral == result:
+            return integral
+    return padded(result)
 
 
-def _own_zero(argument: Decimal) -> Decimal:
+def _same_zero(argument: Decimal) -> Decimal:
     return argument
 
 
 def _shifted_zero(argument: Decimal) -> Decimal:
     exponent = argument.as_tuple().exponent
     assert isinstance(exponent, int)
-    return Decimal((argument.is_signed(), (0,), max(exponent + _SHIFT, _TINIEST)))
+    return Decimal((argument.is_signed(), (0,), max(exponent + _SHIFT, _EXPONENT_MIN)))
 
 
-def _least_zero(argument: Decimal) -> Decimal:
-    return _NOTHING.copy_sign(argument)
+def _min_exponent_zero(argument: Decimal) -> Decimal:
+    return _MIN_EXPONENT_ZERO.copy_sign(argument)
 
 
 _ZEROS: Final[dict[str, Callable[[Decimal], Decimal]]] = {
-    "acos": lambda _argument: _NOTHING,
+    "acos": lambda _argument: _MIN_EXPONENT_ZERO,
     "acosh": lambda _argument: Decimal(0),
     "asin": _shifted_zero,
-    "asinh": _least_zero,
-    "atan": _own_zero,
-    "atan2": _least_zero,
-    "atanh": _least_zero,
-    "sin": _own_zero,
+    "asinh": _min_exponent_zero,
+    "atan": _same_zero,
+    "atan2": _min_exponent_zero,
+    "atanh": _min_exponent_zero,
+    "sin": _same_zero,
     "sinh": _shifted_zero,
     "tan": _shifted_zero,
-    "tanh": _own_zero,
+    "tanh": _same_zero,
 }
-"""How each function writes zero, by its first argument."""
-_OF_BINARY: Final = frozenset(("acos", "acosh", "asin", "asinh", "atan", "tanh"))
-"""Functions whose argument is rounded to binary first; the others keep what that cuts off."""
+"""The representation of a zero result for each function, given its first argument."""
+_ROUNDS_ARGUMENT: Final = frozenset(("acos", "acosh", "asin", "asinh", "atan", "tanh"))
+"""Functions that first round their argument to quadruple precision; the others keep it exact."""
 _NEAR_ZERO: Final = -40
 
 
 def function(name: str, *arguments: Decimal) -> Decimal:
-    """Return a function of `decimal_math` of decimals within their domain."""
+    """Apply the named function of `decimal_math` to arguments within its domain."""
     first = arguments[0]
-    given = map(binary, arguments) if name in _OF_BINARY else arguments
-    found: Decimal = getattr(decimal_math, name)(*given)
-    if not found:
+    inputs = map(round_to_quad, arguments) if name in _ROUNDS_ARGUMENT else arguments
+    result: Decimal = getattr(decimal_math, name)(*inputs)
+    if not result:
         return _ZEROS[name](first)
-    if found == 1 and name in {"cos", "cosh"} and (not first or first.adjusted() < _NEAR_ZERO):
-        return padded(found)
-    return written(found)
+    if result == 1 and name in {"cos", "cosh"} and (not first or first.adjusted() < _NEAR_ZERO):
+        return padded(result)
+    return to_result(result)
 
 
-def wide(name: str, number: Decimal) -> Decimal:
+def exp_or_log(name: str, number: Decimal) -> Decimal:
     """Return `exp`, `ln` or `log10` of a number."""
     compute: Any = getattr(_WIDE, name)
-    return written(compute(number))
+    return to_result(compute(number))
 
 
-def logarithm(number: Decimal, root: Decimal) -> Decimal:
-    """Return the logarithm to any base; for 2 and 10 MongoDB's library has functions of their own.
+def logarithm(number: Decimal, base: Decimal) -> Decimal:
+    """Return the logarithm to any base.
 
-    That of another base is a quotient of two that are rounded already.
+    MongoDB's library has dedicated functions for bases 2 and 10. For other bases it divides two
+    logarithms that are already rounded.
     """
-    if root == 10:
-        return wide("log10", number)
-    if root == 2:
-        return written(_WIDE.divide(_WIDE.ln(number), _WIDE.ln(root)))
-    return CONTEXT.divide(wide("ln", number), wide("ln", root))
+    if base == 10:
+        return exp_or_log("log10", number)
+    if base == 2:
+        return to_result(_WIDE.divide(_WIDE.ln(number), _WIDE.ln(base)))
+    return CONTEXT.divide(exp_or_log("ln", number), exp_or_log("ln", base))

@@ -1,4 +1,4 @@
-"""BSON values in words, for error messages: type names and a one-line rendering."""
+"""Type names and one-line renderings of BSON values, as MongoDB's error messages show them."""
 
 from __future__ import annotations
 
@@ -57,13 +57,13 @@ def type_name(value: Any) -> str:
     return TYPE_NAMES.get(kind, kind.__name__)
 
 
-def shown_double(value: float) -> str:
-    """Render a double as MongoDB's messages do: six digits at most, `1` for 1.0, `inf`, `nan`."""
+def format_double(value: float) -> str:
+    """Format a double for a message: at most six digits, `1` for 1.0, `inf` and `nan`."""
     return f"{value:g}"
 
 
 def number_text(value: float) -> str:
-    """Render a double inside a document: 16 digits at most, with `.0` on whole numbers."""
+    """Format a double inside a document: at most 16 digits, with `.0` after an integer."""
     text = f"{value:.16g}"
     return text if "." in text else f"{text}.0"
 
@@ -133,14 +133,14 @@ def _regex_text(value: Any) -> str:
 
 
 def value_text(value: Any) -> str:
-    """Render a value that an expression gave, as MongoDB's messages do: `{a: 1, b: ["x"]}`."""
+    """Render the result of an expression as MongoDB's messages do: `{a: 1, b: ["x"]}`."""
     kind = type(value)
     if kind is dict:
         return "{" + ", ".join(f"{name}: {value_text(v)}" for name, v in value.items()) + "}"
     if kind is list:
         return "[" + ", ".join(map(value_text, value)) + "]"
     if kind is float:
-        return shown_double(value)
+        return format_double(value)
     if kind is DatetimeMS:
         return _date_text(int(value))
     if kind is ObjectId:
@@ -164,7 +164,7 @@ def _date_text(ms: int) -> str:
     if not _YEAR_0_MS <= ms < _YEAR_10000_MS:
         return "illegal date"
     since = timedelta(milliseconds=ms)
-    if ms < _YEAR_1_MS:  # a year that the standard library has not
+    if ms < _YEAR_1_MS:  # `datetime` cannot represent year 0
         return "0000" + _iso(since + _CYCLE)[4:]
     return _iso(since)
 

@@ -1,9 +1,9 @@
-"""MongoDB's arithmetic on the four numeric types, shared by expressions, updates, accumulators.
+"""MongoDB's arithmetic on the four numeric types, for expressions, updates and accumulators.
 
-Rules: the result has the widest type of the operands (int, long, double, decimal); an int that
-does not fit becomes a long; a long that does not fit becomes a double. Decimal128 is computed
-at 34 digits, half even. A double meets a decimal with 15 significant digits, trailing zeros
-included (`1.5` becomes `1.50000000000000`), because that is what MongoDB makes of it.
+The result has the widest type among the operands (int, long, double, decimal). An int that
+overflows becomes a long, and a long that overflows becomes a double. Decimal128 arithmetic uses 34
+digits and rounds half to even. As in MongoDB, a double is converted to a decimal with exactly 15
+significant digits (`1.5` becomes `1.50000000000000`).
 
 A plain `int` beyond 32 bits counts as a long. `bool` is never a number here.
 """
@@ -31,22 +31,22 @@ DOUBLE: Final = 2
 DECIMAL: Final = 3
 
 RANKS: Final[dict[type, int]] = {int: INT, Int64: LONG, float: DOUBLE, Decimal128: DECIMAL}
-"""Numeric types from the narrowest to the widest; a type that is not here is no number."""
+"""The numeric types, ranked from narrowest to widest."""
 
 CONTEXT: Final = create_decimal128_context()
-"""IEEE 754 decimal128: 34 digits, half even, nothing trapped."""
+"""The IEEE 754 decimal128 context: 34 digits, round half to even, no traps."""
 _NAN: Final = decimal.Decimal("NaN")
 _EXACT: Final = decimal.Context(prec=12_400, Emin=-6176 * 2, Emax=6145 * 2, traps=[])
 """Enough digits for any intermediate result of two decimal128 numbers."""
 
 
 def is_number(value: Any) -> bool:
-    """Tell whether a value is an int, long, double or decimal."""
+    """Return whether a value is an int, long, double or decimal."""
     return type(value) in RANKS
 
 
 def is_finite(value: Any) -> bool:
-    """Tell whether a number is neither an infinity nor NaN."""
+    """Return whether a number is neither an infinity nor NaN."""
     if type(value) is Decimal128:
         return decimal_of(value).is_finite()
     return bool(value - value == 0)
@@ -59,14 +59,14 @@ def rank(value: Any) -> int:
 
 
 def whole(value: int, widest: int = INT) -> int:
-    """Return an int as BSON holds it: plain when it is an int that fits, else `Int64`."""
+    """Return a plain int if `widest` is INT and the value fits in 32 bits, otherwise an `Int64`."""
     if widest == INT and INT32_MIN <= value <= INT32_MAX:
         return int(value)
     return Int64(value)
 
 
 def fits_long(value: int) -> bool:
-    """Tell whether an integer fits 64 bits."""
+    """Return whether an integer fits 64 bits."""
     return INT64_MIN <= value <= INT64_MAX
 
 
@@ -78,7 +78,7 @@ def from_double(value: float) -> decimal.Decimal:
 
 
 def decimal_of(value: Decimal128) -> decimal.Decimal:
-    """Return the decimal a Decimal128 holds; of a NaN only the sign is kept."""
+    """Convert a Decimal128 to a `Decimal`. A NaN keeps only its sign."""
     number: decimal.Decimal = value.to_decimal()
     return _NAN.copy_sign(number) if number.is_nan() else number
 
@@ -97,7 +97,7 @@ def to_double(value: Any) -> float:
 
 
 def decimal128(value: decimal.Decimal) -> Decimal128:
-    """Round a decimal to 34 digits; of a NaN only the sign is kept."""
+    """Round a `Decimal` to a Decimal128. A NaN keeps only its sign."""
     if value.is_nan():
         return Decimal128(_NAN.copy_sign(value))
     return Decimal128(CONTEXT.plus(value) if value else _zero(value))
@@ -110,7 +110,7 @@ def _zero(value: decimal.Decimal) -> decimal.Decimal:
 
 
 def as_integer(value: Any) -> int | None:
-    """Return a number as an int if it is whole (any type), else None."""
+    """Convert a value of any numeric type to an int, or return None if it is not integral."""
     kind = type(value)
     if kind is int or kind is Int64:
         return int(value)
@@ -125,22 +125,22 @@ def as_integer(value: Any) -> int | None:
 
 
 def as_int32(value: Any) -> int | None:
-    """Return a number as an int if it is whole and fits 32 bits, else None."""
+    """Convert a number to an int, or return None unless it is integral and fits in 32 bits."""
     found = as_integer(value)
     return found if found is not None and INT32_MIN <= found <= INT32_MAX else None
 
 
 def coerce_to_long(value: Any) -> int:
-    """Coerce a number to a long: doubles are cut, decimals rounded half even.
+    """Coerce a number to a long. Doubles are truncated, and decimals rounded half to even.
 
-    A double that does not fit is error 31109; a decimal that does not becomes the smallest long,
+    An out-of-range double raises Location31109. An out-of-range decimal becomes the smallest long,
     as a cast does on MongoDB's platforms.
     """
     kind = type(value)
     if kind is float:
         if not float(INT64_MIN) <= value < 2.0**63:
-            shown = "nan" if value != value else f"{value:g}"
-            raise MongoError(31109, f"Can't coerce out of range value {shown} to long")
+            text = "nan" if value != value else f"{value:g}"
+            raise MongoError(31109, f"Can't coerce out of range value {text} to long")
         return int(value)
     if kind is Decimal128:
         number = decimal_of(value)
@@ -152,9 +152,9 @@ def coerce_to_long(value: Any) -> int:
 
 
 def clamp_to_long(value: Any) -> int:
-    """Coerce a number to a long as arguments of commands are: what is beyond becomes the nearest.
+    """Coerce a command argument to a long, saturating at the limits.
 
-    Doubles are cut, decimals rounded half even, NaN is 0.
+    Doubles are truncated, decimals are rounded half to even, and NaN becomes 0.
     """
     kind = type(value)
     if kind is float:
@@ -174,14 +174,14 @@ def clamp_to_long(value: Any) -> int:
 
 def round_to_long(value: float) -> int:
     """Round a finite double half away from zero."""
-    cut = math.trunc(value)
-    if abs(value - cut) >= 0.5:
-        cut += 1 if value > 0 else -1
-    return cut
+    rounded = math.trunc(value)
+    if abs(value - rounded) >= 0.5:
+        rounded += 1 if value > 0 else -1
+    return rounded
 
 
 def milliseconds(value: Any) -> int:
-    """Return the long that a number adds to a date; raise 15 Overflow when there is none."""
+    """Round a number to milliseconds for date arithmetic. Raises Overflow (15) if too large."""
     kind = type(value)
     found: int | None = None
     if kind is float:
@@ -199,7 +199,7 @@ def milliseconds(value: Any) -> int:
 
 
 def date_plus(milliseconds_total: int) -> DatetimeMS:
-    """Return the date of a count of milliseconds; raise 15 Overflow beyond 64 bits."""
+    """Convert epoch milliseconds to a date. Raises Overflow (15) beyond 64 bits."""
     if not fits_long(milliseconds_total):
         raise MongoError(Code.OVERFLOW, "date overflow")
     return DatetimeMS(milliseconds_total)
@@ -211,7 +211,6 @@ _PLAIN: Final = frozenset({(float, float), (float, int), (int, float)})
 
 
 def add(left: Any, right: Any) -> Any:
-    """Add two numbers."""
     kinds = (type(left), type(right))
     if kinds == _INTS:
         total = left + right
@@ -228,7 +227,6 @@ def add(left: Any, right: Any) -> Any:
 
 
 def subtract(left: Any, right: Any) -> Any:
-    """Subtract two numbers."""
     if (type(left), type(right)) in _PLAIN:
         return left - right
     widest = max(rank(left), rank(right))
@@ -241,7 +239,6 @@ def subtract(left: Any, right: Any) -> Any:
 
 
 def multiply(left: Any, right: Any) -> Any:
-    """Multiply two numbers."""
     if (type(left), type(right)) in _PLAIN:
         return left * right
     widest = max(rank(left), rank(right))
@@ -254,7 +251,10 @@ def multiply(left: Any, right: Any) -> Any:
 
 
 def divide(left: Any, right: Any) -> Any:
-    """Divide two numbers: a double, or a decimal if either is one; 2 BadValue for zero."""
+    """Return a double quotient, or a decimal one if either operand is a decimal.
+
+    Raises BadValue (2) for a zero divisor.
+    """
     if max(rank(left), rank(right)) == DECIMAL:
         divisor = to_decimal(right)
         if divisor.is_zero():
@@ -266,7 +266,7 @@ def divide(left: Any, right: Any) -> Any:
 
 
 def modulo(left: Any, right: Any) -> Any:
-    """Remainder of the truncated division, with the sign of the dividend; errors for zero."""
+    """Return the remainder with the sign of the dividend. Raises MongoError for a zero divisor."""
     widest = max(rank(left), rank(right))
     if widest == DECIMAL:
         divisor = to_decimal(right)

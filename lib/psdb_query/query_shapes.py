@@ -1,7 +1,8 @@
-"""Shapes of queries: commands with their values replaced by the names of their types.
+"""Query shapes of commands, in which each literal is replaced by the name of its type.
 
-What does not belong to a shape: limit, skip, batch size, the hint, and everything generic. The
-names are MongoDB's; the hash is our own, for it is taken of our form of a shape.
+A shape excludes limit, skip, batch size, the hint and the generic command arguments. The type names
+are MongoDB's. The hashes differ from MongoDB's, because they are computed from PSDB's own
+representation of a shape.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from psdb_base.values import Document
 from psdb_query.describe import type_name
 
 WHOLE_SHAPE: Final = "originalQueryShapeHash"
-"""Argument by which a router tells the shape of a command that it has cut up."""
+"""The argument in which a router passes the shape hash of a command that it has split."""
 
 _VERBATIM: Final = (
     "allowDiskUse", "awaitData", "collation", "key", "noCursorTimeout", "returnKey",
@@ -45,7 +46,7 @@ def shape_of_command(command: Document, db: str) -> Document:
 
 
 def hash_of(shape: Document) -> str:
-    """Return the name of a shape: 64 hexadecimal digits."""
+    """Return the hash of a shape as 64 hexadecimal digits."""
     return hashlib.sha256(bson_codec.encode(shape)).hexdigest().upper()
 
 
@@ -55,7 +56,7 @@ def _filter(spec: Any) -> Any:
     out: Document = {}
     for name, value in spec.items():
         if name in _LOGICAL and type(value) is list:
-            out[name] = [_filter(one) for one in value]
+            out[name] = [_filter(clause) for clause in value]
         elif name == "$expr":
             out[name] = _expression(value)
         elif name == "$comment":
@@ -75,9 +76,9 @@ def _condition(value: Any) -> Any:
         if name == "$not":
             out[name] = _condition(operand)
         elif name == "$elemMatch":
-            of_values = type(operand) is dict and next(iter(operand), "").startswith("$")
-            whole = of_values and next(iter(operand)) not in (*_LOGICAL, "$expr")
-            out[name] = _condition(operand) if whole else _filter(operand)
+            has_operator = type(operand) is dict and next(iter(operand), "").startswith("$")
+            is_condition = has_operator and next(iter(operand)) not in (*_LOGICAL, "$expr")
+            out[name] = _condition(operand) if is_condition else _filter(operand)
         else:
             out[name] = _literal(operand)
     return out
@@ -94,7 +95,7 @@ def _literal(value: Any) -> str:
 
 
 def _expression(spec: Any) -> Any:
-    """Return an expression, or the fields of a stage, without its constants."""
+    """Return the shape of an expression or of a stage's fields."""
     if type(spec) is dict:
         if len(spec) == 1 and next(iter(spec)) in ("$const", "$literal"):
             return _literal(next(iter(spec.values())))

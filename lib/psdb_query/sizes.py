@@ -1,4 +1,4 @@
-"""Estimates of what values would weigh as BSON, cheap enough to make for every batch."""
+"""Cheap estimates of BSON sizes, and checks that keep computed values from growing too large."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _SAMPLE: Final = 3
 
 
 def size_of(value: Any) -> int:
-    """Estimate the bytes of one value with a short field name."""
+    """Estimate the encoded size of a value with a short field name."""
     kind = type(value)
     if kind is str:
         return 8 + len(value)
@@ -28,9 +28,9 @@ def size_of(value: Any) -> int:
 
 
 def sizes_of(values: list[Any]) -> int:
-    """Estimate the bytes of a list of values, from three of them if there are more.
+    """Estimate the encoded size of a list of values from a sample of at most three.
 
-    Over many lists the estimates come close to the sum, however uneven the values are.
+    Summed over many lists, the estimates approach the true total even if the sizes vary widely.
     """
     count = len(values)
     if count <= _SAMPLE:
@@ -40,28 +40,28 @@ def sizes_of(values: list[Any]) -> int:
 
 
 ARRAY_ELEMENTS_MAX: Final = 4_000_000
-"""No array of more elements fits a document of 16 MiB: each takes at least four bytes."""
+"""A longer array cannot fit in a 16 MiB document, since an element takes at least four bytes."""
 NODES_MAX: Final = 4_200_000
-"""No value of more parts fits a document."""
+"""A value with more nodes cannot fit in a document."""
 GUARDED_STAGES: Final = 4
-"""Stages that shape documents, one after the other, before what comes of them is checked."""
+"""The number of consecutive reshaping stages after which their output is checked for size."""
 
 
 def check_text_length(characters: int) -> None:
-    """Raise 16493 for a string that has as many bytes as a document, before it is built."""
+    """Raise Location16493 if a string about to be built would reach the document size limit."""
     if characters >= DOCUMENT_BYTES_MAX:
         raise MongoError(16493, "Tried to create string longer than 16MB")
 
 
 def checked_text(text: str) -> str:
-    """Return a string that an expression made; 16493 for one as long as a document."""
+    """Return a computed string, or raise Location16493 if it reaches the document size limit."""
     if len(text) >= DOCUMENT_BYTES_MAX // 4:
         check_text_length(len(text) if text.isascii() else len(text.encode()))
     return text
 
 
 def check_array_length(elements: int, operator: str) -> None:
-    """Raise 146 for an array that could never be stored nor returned."""
+    """Raise ExceededMemoryLimit (146) if an array is too long to be stored or returned."""
     if elements > ARRAY_ELEMENTS_MAX:
         raise MongoError(
             Code.EXCEEDED_MEMORY_LIMIT,
@@ -70,7 +70,7 @@ def check_array_length(elements: int, operator: str) -> None:
 
 
 def repeats(spec: Any) -> bool:
-    """Tell whether an expression reads the same path or variable more than once."""
+    """Return whether an expression reads the same path or variable more than once."""
     seen: set[str] = set()
     pending = [spec]
     while pending:
@@ -87,11 +87,11 @@ def repeats(spec: Any) -> bool:
 
 
 def check_expanded(value: Any, operator: str) -> int:
-    """Return how many parts a list or object has when it is written out; 146 for too many.
+    """Count the nodes of an array or object as encoded, or raise ExceededMemoryLimit (146).
 
-    A value may be small only because its parts are shared: a loop of forty steps that puts its
-    value twice into the next is forty objects in memory and 2^40 when written out. Each distinct
-    part is counted once and its size kept, so that the check is as cheap as the value in memory.
+    Structural sharing can make a huge value small in memory: a loop of 40 iterations that embeds
+    its value twice each time creates 40 objects that encode to 2^40. The size of each distinct node
+    is memoized, so the check's cost is proportional to the size in memory.
     """
     parts = value.values() if type(value) is dict else value
     if not any(type(part) in (dict, list) for part in parts):
@@ -103,13 +103,15 @@ def check_expanded(value: Any, operator: str) -> int:
         if id(part) in sizes or type(part) not in (dict, list):
             pending.pop()
             continue
-        inner = list(part.values()) if type(part) is dict else part
-        missing = [one for one in inner if type(one) in (dict, list) and id(one) not in sizes]
+        children = list(part.values()) if type(part) is dict else part
+        missing = [
+            child for child in children if type(child) in (dict, list) and id(child) not in sizes
+        ]
         if missing:
             pending += missing
             continue
         pending.pop()
-        sizes[id(part)] = size = 1 + sum(sizes.get(id(one), 1) for one in inner)
+        sizes[id(part)] = size = 1 + sum(sizes.get(id(child), 1) for child in children)
         if size > NODES_MAX:
             raise MongoError(
                 Code.EXCEEDED_MEMORY_LIMIT, f"{operator} would make a value too large to write"

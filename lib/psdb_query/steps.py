@@ -1,8 +1,8 @@
-"""Counting the steps of loops inside an evaluation, so that none goes on for ever unseen.
+"""Step counting in expression loops, so that a long evaluation can be interrupted.
 
-Whoever runs an operation puts its counter into `CHECK` (a context variable: each connection's
-task has its own); loops over arrays call `spend` or walk over `paced`. The counter may raise,
-and so ends the evaluation: at a deadline, when the operation was killed, or after too many steps.
+The caller installs a callback in `CHECK`, a context variable that is separate for each connection's
+task. Loops over arrays call `spend` or iterate over `counted`. The callback aborts the evaluation
+by raising an exception: at a deadline, when the operation is killed, or after too many steps.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ CHUNK: Final = 1024
 LONG_ARRAY: Final = 100_000
 CHECK_STEPS: Final = 20_000
 WEIGHT_MAX: Final = 12_500_000
-"""Parts of a value that one loop may build up: about MongoDB's 100 MB of eight bytes each."""
+"""The memory limit of one loop, in 8-byte words. It approximates MongoDB's 100 MB."""
 
 _pending = [0]
 
 
 def spend(steps: int) -> None:
-    """Count steps; every now and then hand them to the running operation."""
+    """Count steps, and report them to the operation's callback every `CHECK_STEPS`."""
     _pending[0] += steps
     if _pending[0] >= CHECK_STEPS:
         steps, _pending[0] = _pending[0], 0
@@ -35,20 +35,20 @@ def spend(steps: int) -> None:
 
 
 class TooLongError(Exception):
-    """What `limited` raises; no error of the query language."""
+    """Raised by `limited`. It is internal and never reaches a client."""
 
 
 @contextmanager
-def limited(most: int) -> Iterator[None]:
-    """Raise TooLongError when what runs inside takes more steps."""
-    before, taken = CHECK.get(), [0]
+def limited(max_steps: int) -> Iterator[None]:
+    """Raise TooLongError if the block takes more than `max_steps` steps."""
+    outer_check, taken = CHECK.get(), [0]
 
     def check(steps: int) -> None:
         taken[0] += steps
-        if taken[0] > most:
+        if taken[0] > max_steps:
             raise TooLongError
-        if before is not None:
-            before(steps)
+        if outer_check is not None:
+            outer_check(steps)
 
     token = CHECK.set(check)
     try:
@@ -57,41 +57,41 @@ def limited(most: int) -> Iterator[None]:
         CHECK.reset(token)
 
 
-def paced(array: list[Any]) -> Iterable[Any]:
-    """Return something that gives the elements and counts them."""
+def counted(array: list[Any]) -> Iterable[Any]:
+    """Iterate over an array, counting one step per element."""
     if len(array) <= CHUNK:
         spend(len(array))
         return array
-    return _pace(array)
+    return _count_in_chunks(array)
 
 
-def watched(array: list[Any]) -> Iterable[Any]:
-    """Return something that gives the elements; those of a very long array are counted.
+def counted_if_long(array: list[Any]) -> Iterable[Any]:
+    """Iterate over an array, counting steps only if it is very long.
 
-    For quick work on each element, which nobody has to be able to end where arrays are ordinary.
+    This is for cheap per-element work, which needs no interruption on arrays of ordinary length.
     """
-    return array if len(array) <= LONG_ARRAY else _pace(array)
+    return array if len(array) <= LONG_ARRAY else _count_in_chunks(array)
 
 
-def ordered(
+def sorted_counted(
     array: list[Any], key: Callable[[Any], bytes], *, descending: bool = False
 ) -> list[Any]:
-    """Sort by keys; the elements of a very long array are counted as their keys are made."""
+    """Sort an array by key, counting steps for the keys if it is very long."""
     if len(array) <= LONG_ARRAY:
         return sorted(array, key=key, reverse=descending)
-    keys = [key(element) for element in _pace(array)]
-    places = sorted(range(len(array)), key=keys.__getitem__, reverse=descending)
-    return [array[place] for place in places]
+    keys = [key(element) for element in _count_in_chunks(array)]
+    positions = sorted(range(len(array)), key=keys.__getitem__, reverse=descending)
+    return [array[position] for position in positions]
 
 
-def _pace(array: list[Any]) -> Iterator[Any]:
+def _count_in_chunks(array: list[Any]) -> Iterator[Any]:
     for start in range(0, len(array), CHUNK):
         spend(CHUNK)
         yield from array[start : start + CHUNK]
 
 
 def weight(value: Any) -> int:
-    """Estimate how many parts of eight bytes a value has, from its first elements."""
+    """Estimate a value's size in 8-byte words, extrapolating from its first elements."""
     kind = value.__class__
     if kind is list:
         return 1 + len(value) * weight(value[0]) if value else 1
@@ -100,11 +100,11 @@ def weight(value: Any) -> int:
     return 1 + len(value) // 8 if kind is str or kind is bytes else 1
 
 
-def check_weight(held: int, operator: str) -> None:
-    """Raise 146 when a loop has built up too much."""
-    if held > WEIGHT_MAX:
+def check_weight(words: int, operator: str) -> None:
+    """Raise ExceededMemoryLimit (146) if a loop's result exceeds `WEIGHT_MAX` words."""
+    if words > WEIGHT_MAX:
         raise MongoError(
             Code.EXCEEDED_MEMORY_LIMIT,
-            f"{operator} would use too much memory ({held * 8} bytes) and cannot spill to disk. "
+            f"{operator} would use too much memory ({words * 8} bytes) and cannot spill to disk. "
             f"Memory limit: {WEIGHT_MAX * 8} bytes",
         )

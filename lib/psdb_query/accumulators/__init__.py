@@ -1,1 +1,1 @@
-"""Accumulators: what `$group`, `$bucket`, `$setWindowFields` compute over many documents."""
+"""Accumulators: the aggregate functions of `$group`, `$bucket` and `$setWindowFields`."""

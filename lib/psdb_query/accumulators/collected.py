@@ -1,4 +1,4 @@
-"""`$push`, `$addToSet`, `$mergeObjects`, `$concatArrays`, `$setUnion`."""
+"""Accumulators that collect values: `$push`, `$addToSet`, `$mergeObjects` and the array ones."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from psdb_query.sizes import size_of, sizes_of
 
 
 class PushColumn(Column):
-    """States of `$push`: lists of what is there; the largest one is bounded (146)."""
+    """The states of `$push`. A single oversized group raises ExceededMemoryLimit (146)."""
 
     __slots__ = ("_bytes", "_lists", "_values")
     bytes_per_slot = 120
@@ -36,11 +36,9 @@ class PushColumn(Column):
         self._bytes = 0
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         self._lists += [[] for _ in ids]
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Append a batch."""
         values = self._values(batch, env)
         lists = self._lists
         for slot, value in zip(slots, values, strict=True):
@@ -51,25 +49,21 @@ class PushColumn(Column):
             check_memory("$push", self._bytes)
 
     def finish(self, slot: int) -> Any:
-        """Return the list."""
         return self._lists[slot]
 
     def partial(self, slot: int) -> Any:
-        """Return the list."""
         return self._lists[slot]
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Append another list."""
         self._lists[slot] += partial
         self._bytes += size_of(partial)
 
     def bytes_kept(self) -> int:
-        """Estimate of all lists."""
         return self._bytes
 
 
 class SetColumn(Column):
-    """States of `$addToSet`: values by key, the first of equal ones stays, in order of arrival."""
+    """The states of `$addToSet`, in insertion order. The first of equal values is kept."""
 
     __slots__ = ("_bytes", "_collation", "_sets", "_values")
     bytes_per_slot = 130
@@ -81,15 +75,12 @@ class SetColumn(Column):
         self._bytes = 0
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         self._sets += [{} for _ in ids]
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Add a batch."""
         self.add(slots, self._values(batch, env))
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
-        """Add values."""
         sets = self._sets
         before = self._bytes
         for slot, value, key in zip(slots, values, keys_of(values, self._collation), strict=True):
@@ -100,24 +91,20 @@ class SetColumn(Column):
             check_memory("$addToSet", self._bytes)
 
     def finish(self, slot: int) -> Any:
-        """Return the values."""
         return list(self._sets[slot].values())
 
     def partial(self, slot: int) -> Any:
-        """Return the values."""
         return list(self._sets[slot].values())
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Add others."""
         self.add([slot] * len(partial), partial)
 
     def bytes_kept(self) -> int:
-        """Estimate of all sets."""
         return self._bytes
 
 
-class Merged(State):
-    """State of `$mergeObjects`."""
+class MergeObjectsState(State):
+    """The state of `$mergeObjects`."""
 
     __slots__ = ("_merged",)
 
@@ -125,7 +112,7 @@ class Merged(State):
         self._merged: Document = {}
 
     def add(self, value: Any) -> None:
-        """Lay an object over the others; null and missing do nothing, else 40400."""
+        """Merge an object in. Nullish values are ignored; other types raise Location40400."""
         if type(value) is dict:
             self._merged.update(value)
         elif not is_nullish(value):
@@ -135,25 +122,21 @@ class Merged(State):
             )
 
     def finish(self) -> Any:
-        """Return the object."""
         return dict(self._merged)
 
     def partial(self) -> Any:
-        """Return the object."""
         return self._merged
 
     def merge(self, partial: Any) -> None:
-        """Lay another over it."""
         self._merged.update(partial)
 
     @property
     def size_bytes(self) -> int:
-        """Estimate of the object."""
         return 100 * len(self._merged)
 
 
 def _arrays_of(name: str, values: Values) -> Values:
-    """Check that values are arrays; missing ones count as empty."""
+    """Wrap an evaluator to require arrays. A missing value counts as an empty array."""
 
     def checked(batch: list[Document], env: Env) -> list[Any]:
         found = []
@@ -180,7 +163,6 @@ class ConcatColumn(PushColumn):
         super().__init__(_arrays_of("$concatArrays", values))
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Append the elements of a batch."""
         values = self._values(batch, env)
         for slot, array in zip(slots, values, strict=True):
             self._lists[slot] += array
@@ -196,7 +178,6 @@ class UnionColumn(SetColumn):
         super().__init__(_arrays_of("$setUnion", values), collation)
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Add the elements of a batch."""
         for slot, array in zip(slots, self._values(batch, env), strict=True):
             self.add([slot] * len(array), array)
 
@@ -214,7 +195,9 @@ def _unary(
 def _compile_merge_objects(argument: Any, ctx: CompileContext) -> Accumulator:
     operand = compile_expression(argument, ctx)
     values = values_of(operand)
-    return Accumulator("$mergeObjects", argument, lambda: StateColumn(Merged, values), (operand,))
+    return Accumulator(
+        "$mergeObjects", argument, lambda: StateColumn(MergeObjectsState, values), (operand,)
+    )
 
 
 ACCUMULATORS: Final = {

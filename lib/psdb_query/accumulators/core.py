@@ -1,9 +1,9 @@
-"""What an accumulator is: a compiled argument and a column of states, one state a group.
+"""The accumulator interface: a compiled argument and a column that holds one state per group.
 
-A `$group` gives every group a number (its slot) and hands each accumulator whole batches: the
-slots of the documents and, computed from the batch at once, their values. So the common ones run
-in one tight loop a batch. A column can also hand out a state as a BSON value (`partial`) and
-take such a value in (`merge`): that is how groups spill to disk and how shards' halves meet.
+`$group` assigns each group a number (its slot) and passes whole batches to each accumulator: the
+documents and their slots. The accumulator evaluates its argument for the whole batch, so the common
+accumulators run one tight loop per batch. A column can export a state as a BSON value (`partial`)
+and import one (`merge`). Spilling to disk and merging the results of shards both rely on this.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from psdb_query.expressions.core import Expr
 from psdb_query.sorting import column_of
 
 Values: TypeAlias = Callable[[list[Document], Env], list[Any]]
-"""`(batch, environment) -> a value for each document`, MISSING where there is none."""
+"""`(batch, environment) -> one value per document`, with MISSING for absent values."""
 
 
 class Column(ABC):
-    """The states of one accumulator, by slot.
+    """The states of one accumulator, indexed by slot.
 
-    `open` is called with the ids of new groups before any of their values arrive; slots count
-    from 0 in the order of opening.
+    `open` is called with the ids of new groups before any of their values arrive. Slots are
+    numbered from 0 in that order.
     """
 
     __slots__ = ()
     bytes_per_slot: ClassVar[int] = 64
-    """What an empty state costs, roughly."""
+    """The approximate size of an empty state."""
 
     @abstractmethod
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states for further groups, given by their ids."""
+        """Create the states for new groups with the given ids."""
 
     @abstractmethod
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
@@ -56,10 +56,10 @@ class Column(ABC):
 
     @abstractmethod
     def merge(self, slot: int, partial: Any) -> None:
-        """Add a state that `partial` gave, here or on another member."""
+        """Merge in a state that `partial` exported, possibly on another node."""
 
     def bytes_kept(self) -> int:
-        """Estimate of what the states hold beyond `bytes_per_slot`."""
+        """Estimate the memory that the states use beyond `bytes_per_slot`."""
         return 0
 
 
@@ -67,11 +67,10 @@ class Accumulator(Struct, frozen=True):
     """A compiled accumulator.
 
     Args:
-        name: Its name, with `$`.
-        argument: Its specification, as it was given.
-        new_column: Makes the states of one execution.
-        operands: The expressions it evaluates on each document.
-
+        name: The accumulator's name, including the `$`.
+        argument: The uncompiled specification of its argument.
+        new_column: Creates the states for one execution.
+        operands: The expressions that it evaluates for each document.
     """
 
     name: str
@@ -81,18 +80,18 @@ class Accumulator(Struct, frozen=True):
 
     @property
     def reads(self) -> frozenset[str]:
-        """Paths it reads."""
+        """The document paths that the accumulator reads."""
         return frozenset(path for operand in self.operands for path in operand.paths)
 
 
 class State(ABC):
-    """One state of an accumulator: what a `StateColumn` works with."""
+    """The state of an accumulator for a single group, used by `StateColumn`."""
 
     __slots__ = ()
 
     @abstractmethod
     def add(self, value: Any) -> None:
-        """Add the value of one document (of the shape that `Accumulator` evaluates)."""
+        """Add the evaluated argument of one document."""
 
     @abstractmethod
     def finish(self) -> Any:
@@ -104,16 +103,16 @@ class State(ABC):
 
     @abstractmethod
     def merge(self, partial: Any) -> None:
-        """Add a state that `partial` gave."""
+        """Merge in a state that `partial` exported."""
 
     @property
     def size_bytes(self) -> int:
-        """Estimate of what the state holds."""
+        """The estimated memory that the state uses."""
         return 0
 
 
 class StateColumn(Column):
-    """A column for accumulators that have no faster one: a list of `State`."""
+    """A generic column, a list of `State` objects, for accumulators without a specialized one."""
 
     __slots__ = ("_new", "_states", "_values")
     bytes_per_slot = 160
@@ -124,37 +123,31 @@ class StateColumn(Column):
         self._states: list[State] = []
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         self._states.extend(map(self._new, ids))
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Add value by value."""
         states = self._states
         for slot, value in zip(slots, self._values(batch, env), strict=True):
             states[slot].add(value)
 
     def finish(self, slot: int) -> Any:
-        """Return the result of a state."""
         return self._states[slot].finish()
 
     def partial(self, slot: int) -> Any:
-        """Return the state as a BSON value."""
         return self._states[slot].partial()
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Add another state."""
         self._states[slot].merge(partial)
 
     def bytes_kept(self) -> int:
-        """Sum of the states' estimates."""
         return sum(state.size_bytes for state in self._states)
 
 
 COLUMNS: Final = "\0columns"
-"""Name in an environment under which columns of one batch are shared.
+"""The environment key of a cache that lets operands share the columns of one batch.
 
-Whoever evaluates several operands over one batch puts a pair there: that batch, and an empty
-dict that is filled with its columns by path. A part of the batch has columns of its own.
+A caller that evaluates several operands over a batch stores a pair under this key: the batch and an
+empty dict, which is then filled with columns by path. A subset of the batch does not use the cache.
 """
 
 
@@ -170,7 +163,7 @@ def _shared_column(batch: list[Document], path: str, env: Env) -> list[Any]:
 
 
 def values_of(expr: Expr) -> Values:
-    """Return the fastest way to evaluate an expression over a batch."""
+    """Return a batch evaluator for an expression, with fast paths for constants and fields."""
     if expr.is_constant:
         value = expr.value
         return lambda batch, _env: [value] * len(batch)
@@ -185,7 +178,7 @@ def values_of(expr: Expr) -> Values:
 
 
 def _nested_column(first: str, second: str, evaluate: Evaluate) -> Values:
-    """Return the reader of a field of documents that are fields."""
+    """Return a batch evaluator for a path with two components."""
 
     def values(batch: list[Document], env: Env) -> list[Any]:
         outer = _shared_column(batch, first, env)
@@ -199,7 +192,7 @@ def _nested_column(first: str, second: str, evaluate: Evaluate) -> Values:
 def simple(
     name: str, argument: Any, operand: Expr, new_column: Callable[[Values], Column]
 ) -> Accumulator:
-    """Return an accumulator over one expression whose column takes the values of a batch."""
+    """Build an accumulator of one expression whose column takes a batch evaluator."""
     values = values_of(operand)
     return Accumulator(name, argument, lambda: new_column(values), (operand,))
 
@@ -207,10 +200,10 @@ def simple(
 def compile_accumulator(
     field: str, spec: Any, ctx: CompileContext, *, what: str = "group operator"
 ) -> Accumulator:
-    """Compile `{"$sum": "$x"}`, the accumulator of the output field `field`.
+    """Compile the accumulator of the output field `field`, such as `{"$sum": "$x"}`.
 
-    Raises MongoError 40234 (no object), 40235, 40236 (bad field names), 40238 (not one
-    accumulator), 15952 (unknown), 40237 (an array as its argument), and those of the accumulator.
+    Raises MongoDB's errors for an invalid field name, a specification that is not an object with
+    exactly one known accumulator, an array argument, or an argument that the accumulator rejects.
     """
     if type(spec) is not dict or not next(iter(spec), "").startswith("$"):
         raise MongoError(40234, f"The field '{field}' must be an accumulator object")
@@ -229,7 +222,7 @@ def compile_accumulator(
 
 
 def compile_named_accumulator(name: str, argument: Any, ctx: CompileContext) -> Accumulator:
-    """Compile an accumulator whose name is known to stand in the table."""
+    """Compile an accumulator whose name is known to be in `ACCUMULATORS`."""
     module_name = ACCUMULATORS[name]
     if module_name is None:
         raise MongoError(Code.NOT_IMPLEMENTED, f"The accumulator '{name}' is not supported")
@@ -239,12 +232,11 @@ def compile_named_accumulator(name: str, argument: Any, ctx: CompileContext) -> 
 
 
 def null_if_missing(value: Any) -> Any:
-    """Return null for a value that is not there."""
     return None if value is MISSING else value
 
 
 def check_memory(name: str, used_bytes: int, limit_bytes: int = SORT_MEMORY_BYTES_MAX) -> None:
-    """Raise 146 when the state of one group has grown beyond the limit."""
+    """Raise ExceededMemoryLimit (146) if the state of one group exceeds the limit."""
     if used_bytes > limit_bytes:
         raise MongoError(
             Code.EXCEEDED_MEMORY_LIMIT,

@@ -1,9 +1,9 @@
-"""Python keys that are equal exactly when BSON values are: for groups, sets and joins.
+"""Hash keys that are equal exactly when BSON values are equal, for groups, sets and joins.
 
-Strings, plain integers, doubles (not NaN) and null are their own keys, which Python hashes fast;
-numbers of different types that are equal share a key, and so do a symbol and its text.
-Everything else takes its order key (bytes). The two never meet: binary values take their order
-keys as well.
+Strings, integers, doubles other than NaN, and null are their own keys, which Python hashes quickly.
+Equal numbers of different types share a key, as do a symbol and its string. All other values use
+their order key (bytes). The two kinds of key cannot collide, because binary values also use their
+order keys.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _SELF_COLLATED: Final = {int, Int64, type(None)}
 
 
 def key_of(value: Any, collation: Collation | None = None) -> Any:
-    """Return the key of a value; MISSING has itself."""
+    """Return the hash key of a value. MISSING is its own key."""
     kind = type(value)
     if kind is str:
         return value if collation is None else order.key(value, collation)
@@ -38,7 +38,7 @@ def key_of(value: Any, collation: Collation | None = None) -> Any:
 
 
 def _decimal_key(value: Decimal128) -> Any:
-    """Return what an equal int or double would have, so that numbers of all types meet."""
+    """Return the key of an equal int or double, if there is one, otherwise the order key."""
     number = value.to_decimal()
     if number.is_nan():
         return order.key(value)
@@ -51,7 +51,7 @@ def _decimal_key(value: Decimal128) -> Any:
 
 
 def keys_of(values: list[Any], collation: Collation | None = None) -> list[Any]:
-    """Return the keys of a column of values; the list itself where they are their own."""
+    """Return the keys of many values, which is the same list if all are their own keys."""
     kinds = set(map(type, values))
     if kinds <= (_SELF if collation is None else _SELF_COLLATED):
         return values

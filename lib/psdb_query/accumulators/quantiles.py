@@ -1,8 +1,8 @@
 """`$percentile` and `$median`.
 
-MongoDB's `approximate` method is a t-digest, which is exact as long as there are few values. PSDB
-keeps all values (eight bytes each) and gives the exact discrete percentile whatever their number:
-of n sorted values the one at rank ceil(n·p), so the result is one of the values, as a double.
+MongoDB's `approximate` method uses a t-digest, which is exact for small inputs. PSDB keeps every
+value (eight bytes each) and always returns the exact discrete percentile: the value at rank
+ceil(n·p) among n sorted values. The result is therefore one of the inputs, as a double.
 """
 
 from __future__ import annotations
@@ -21,55 +21,50 @@ from psdb_query.numeric import is_number, to_double
 
 
 def discrete_percentile(ordered: Sequence[float], p: float) -> float:
-    """Return the value at rank ceil(n·p) of sorted values, of which there is at least one."""
+    """Return the value at rank ceil(n·p) of a sorted, non-empty sequence."""
     rank = max(0, math.ceil(len(ordered) * p) - 1)
     return ordered[min(rank, len(ordered) - 1)]
 
 
 def _order_of_double(value: float) -> tuple[bool, float]:
-    """Sort key that puts NaN first, as numbers sort."""
+    """Return a sort key that puts NaN first, as the BSON order does."""
     return (False, 0.0) if value != value else (True, value)
 
 
-def percentiles(values: Sequence[float], wanted: Sequence[float]) -> list[float | None]:
-    """Return a percentile for each `wanted`, nulls if there are no values."""
+def percentiles(values: Sequence[float], fractions: Sequence[float]) -> list[float | None]:
+    """Return the percentile for each fraction, or nulls if there are no values."""
     if not values:
-        return [None] * len(wanted)
+        return [None] * len(fractions)
     ordered = sorted(values, key=_order_of_double)
-    return [discrete_percentile(ordered, p) for p in wanted]
+    return [discrete_percentile(ordered, p) for p in fractions]
 
 
 class Quantiles(State):
-    """All numbers met."""
+    """The state of `$percentile` and `$median`: every number seen so far."""
 
-    __slots__ = ("_single", "_values", "_wanted")
+    __slots__ = ("_fractions", "_single", "_values")
 
-    def __init__(self, wanted: Sequence[float], *, single: bool) -> None:
-        self._wanted = wanted
+    def __init__(self, fractions: Sequence[float], *, single: bool) -> None:
+        self._fractions = fractions
         self._single = single
         self._values = array("d")
 
     def add(self, value: Any) -> None:
-        """Keep a number."""
         if is_number(value):
             self._values.append(to_double(value))
 
     def finish(self) -> Any:
-        """Return a double, or an array of them; null for none."""
-        found = percentiles(self._values, self._wanted)
+        found = percentiles(self._values, self._fractions)
         return found[0] if self._single else found
 
     def partial(self) -> Any:
-        """Return the numbers as bytes."""
         return self._values.tobytes()
 
     def merge(self, partial: Any) -> None:
-        """Add other numbers."""
         self._values.frombytes(bytes(partial))
 
     @property
     def size_bytes(self) -> int:
-        """Eight bytes a number."""
         return 8 * len(self._values)
 
 
@@ -88,7 +83,7 @@ def check_method(name: str, spec: dict[str, Any]) -> None:
 
 
 def parse_quantiles(name: str, argument: Any, ctx: CompileContext) -> tuple[Any, Sequence[float]]:
-    """Return the input's specification and the percentiles wanted."""
+    """Return the uncompiled `input` and the requested percentiles as fractions."""
     fields = ("input", "p", "method") if name == "$percentile" else ("input", "method")
     if type(argument) is not dict:
         code = 7429703 if name == "$percentile" else 7436100
@@ -102,8 +97,8 @@ def parse_quantiles(name: str, argument: Any, ctx: CompileContext) -> tuple[Any,
         if field not in argument:
             raise MongoError(40414, f"BSON field '{name}.{field}' is missing but a required field")
     check_method(name, argument)
-    wanted = _parse_p(argument["p"], ctx) if name == "$percentile" else [0.5]
-    return argument["input"], wanted
+    fractions = _parse_p(argument["p"], ctx) if name == "$percentile" else [0.5]
+    return argument["input"], fractions
 
 
 def _parse_p(spec: Any, ctx: CompileContext) -> list[float]:
@@ -128,12 +123,12 @@ def _parse_p(spec: Any, ctx: CompileContext) -> list[float]:
 
 def _quantiles(name: str) -> Callable[[Any, CompileContext], Accumulator]:
     def compile_quantiles(argument: Any, ctx: CompileContext) -> Accumulator:
-        spec, wanted = parse_quantiles(name, argument, ctx)
+        spec, fractions = parse_quantiles(name, argument, ctx)
         operand = compile_expression(spec, ctx)
         values = values_of(operand)
 
         def new(_group: Any = None) -> State:
-            return Quantiles(wanted, single=name == "$median")
+            return Quantiles(fractions, single=name == "$median")
 
         return Accumulator(name, argument, lambda: StateColumn(new, values), (operand,))
 

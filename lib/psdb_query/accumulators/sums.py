@@ -1,9 +1,9 @@
 """`$sum`, `$avg` and `$count`.
 
-Integers are added exactly, doubles with an error far below half a unit in the last place (at
-least as exact as MongoDB's compensated sums), decimals at 34 digits. The result has the widest
-type met: int, long, double, decimal; an int that does not fit becomes a long, a long that does
-not fit becomes a double. What is no number does not count.
+Integers are summed exactly and decimals with 34 digits. Doubles are summed with an error far below
+half a unit in the last place, which is at least as accurate as MongoDB's compensated summation. The
+result has the widest input type (int, long, double, decimal). An int that overflows becomes a long,
+and a long that overflows becomes a double. Non-numeric values are ignored.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from psdb_query.expressions.core import compile_expression, constant
 from psdb_query.numeric import CONTEXT, DECIMAL, DOUBLE, INT, LONG, RANKS, decimal128, rank, whole
 
 _PLAIN: Final = {int, Int64, float}
-_FEW: Final = 4
-"""Up to so many groups are faster counted each by itself."""
+_FEW_GROUPS: Final = 4
+"""Up to this many groups, one `list.count` per group is faster than a loop over the batch."""
 _PENDING_MAX: Final = 1 << 16
 _ZERO: Final = decimal.Decimal(0)
 
 
 def exact_sum(values: Sequence[float]) -> float:
-    """Return the sum of doubles, rounded once; infinities and NaN as IEEE has them."""
+    """Return the correctly rounded sum of doubles, with IEEE 754 infinities and NaN."""
     try:
         return math.fsum(values)
     except ValueError:
@@ -41,7 +41,7 @@ def exact_sum(values: Sequence[float]) -> float:
 
 
 def double_double(values: Sequence[float]) -> tuple[float, float]:
-    """Return the sum as a double and the rounding error it leaves."""
+    """Return the rounded sum and its rounding error."""
     high = exact_sum(values)
     if not math.isfinite(high):
         return high, 0.0
@@ -68,7 +68,7 @@ class Total:
         self.rank = INT
 
     def add(self, value: Any) -> bool:
-        """Add a value; tell whether it is a number (what is none changes nothing)."""
+        """Add a value and return whether it is a number. Other values are ignored."""
         kind = type(value)
         if kind not in RANKS:
             return False
@@ -88,7 +88,7 @@ class Total:
         self.decimals = CONTEXT.add(before, value)
 
     def result(self) -> Any:
-        """Return the sum as BSON has it."""
+        """Return the sum with its BSON numeric type."""
         if self.rank == DECIMAL:
             return decimal128(self._decimal())
         if self.rank == DOUBLE:
@@ -98,7 +98,7 @@ class Total:
         return float(self.integer)
 
     def double(self) -> float:
-        """Return the sum of all but decimals as a double."""
+        """Return the sum of the non-decimal values as a double."""
         return exact_sum([*self.doubles, *parts_of_int(self.integer)])
 
     def _decimal(self) -> decimal.Decimal:
@@ -111,7 +111,7 @@ class Total:
         return CONTEXT.add(total, plain)
 
     def average(self, count: int) -> Any:
-        """Return the sum divided by a count that is not zero: a double, or a decimal."""
+        """Return the sum divided by a nonzero count, as a double or a decimal."""
         if self.rank == DECIMAL:
             return decimal128(CONTEXT.divide(self._decimal(), decimal.Decimal(count)))
         return self.double() / count
@@ -125,7 +125,7 @@ class Total:
         return [self.rank, integer, high, low, decimals]
 
     def merge(self, partial: list[Any]) -> None:
-        """Add a state that `partial` gave."""
+        """Merge in a state that `partial` exported."""
         other, integer, high, low, decimals = partial
         self.rank = max(self.rank, int(other))
         self.integer += int(integer)
@@ -138,7 +138,7 @@ class Total:
 
 
 class SumColumn(Column):
-    """States of `$sum`: integers and doubles in plain lists, anything else in `Total`s."""
+    """The states of `$sum`: integers and doubles in plain lists, everything else in `Total`s."""
 
     __slots__ = ("_doubles", "_integers", "_longs", "_others", "_pending", "_values")
     bytes_per_slot = 96
@@ -152,17 +152,15 @@ class SumColumn(Column):
         self._pending = 0
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         self._integers += [0] * len(ids)
         if self._doubles is not None:
             self._doubles += [[] for _ in ids]
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Add a batch: whole columns of integers or doubles in one loop."""
         self.add(slots, self._values(batch, env))
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
-        """Add values."""
+        """Add values, with fast paths for batches of only integers or only doubles."""
         kinds = set(map(type, values))
         if kinds == {int}:
             self._add_integers(slots, values)
@@ -191,7 +189,7 @@ class SumColumn(Column):
         self._pending += len(values)
         if self._pending > _PENDING_MAX + 2 * len(lists):
             self._doubles = [
-                list(double_double(found)) if len(found) > 2 else found for found in lists
+                list(double_double(doubles)) if len(doubles) > 2 else doubles for doubles in lists
             ]
             self._pending = 0
 
@@ -229,7 +227,6 @@ class SumColumn(Column):
         return total
 
     def finish(self, slot: int) -> Any:
-        """Return the sum."""
         if self._doubles is None and not self._longs and not self._others:
             total = self._integers[slot]
             if -0x80000000 <= total <= 0x7FFFFFFF:
@@ -237,16 +234,14 @@ class SumColumn(Column):
         return self.total(slot).result()
 
     def partial(self, slot: int) -> Any:
-        """Return the sum in parts."""
         return self.total(slot).partial()
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Add a sum in parts."""
         self._other(slot).merge(partial)
 
 
 class CountColumn(Column):
-    """States of `$sum: 1` and `$count`: numbers of documents times a constant int."""
+    """The states of `$count` and of `$sum` of a constant int, which only count documents."""
 
     __slots__ = ("_counts", "_step")
     bytes_per_slot = 40
@@ -256,21 +251,19 @@ class CountColumn(Column):
         self._counts: list[int] = []
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         self._counts += [0] * len(ids)
 
     def take(
         self,
         slots: Sequence[int],
-        batch: list[Document],  # noqa: ARG002 -- only their number counts
+        batch: list[Document],  # noqa: ARG002 -- only the slots are counted
         env: Env,  # noqa: ARG002
     ) -> None:
-        """Count a batch."""
         counts = self._counts
         if len(counts) == 1:
             counts[0] += len(slots)
             return
-        if len(counts) <= _FEW:
+        if len(counts) <= _FEW_GROUPS:
             for slot in range(len(counts)):
                 counts[slot] += slots.count(slot)
             return
@@ -278,20 +271,17 @@ class CountColumn(Column):
             counts[slot] += 1
 
     def finish(self, slot: int) -> Any:
-        """Return the count."""
         return whole(self._counts[slot] * self._step)
 
     def partial(self, slot: int) -> Any:
-        """Return the count of documents."""
         return Int64(self._counts[slot])
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Add a count of documents."""
         self._counts[slot] += int(partial)
 
 
 class AvgColumn(SumColumn):
-    """States of `$avg`: sums, and how many numbers they are made of."""
+    """The states of `$avg`: a sum and a count of numbers per group."""
 
     __slots__ = ("_counts",)
     bytes_per_slot = 130
@@ -301,12 +291,10 @@ class AvgColumn(SumColumn):
         self._counts: list[int] = []
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         super().open(ids)
         self._counts += [0] * len(ids)
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
-        """Add values."""
         super().add(slots, values)
         counts = self._counts
         kinds = set(map(type, values))
@@ -314,7 +302,7 @@ class AvgColumn(SumColumn):
             if len(counts) == 1:
                 counts[0] += len(values)
                 return
-            if len(counts) <= _FEW:
+            if len(counts) <= _FEW_GROUPS:
                 for slot in range(len(counts)):
                     counts[slot] += slots.count(slot)
                 return
@@ -326,16 +314,13 @@ class AvgColumn(SumColumn):
                 counts[slot] += 1
 
     def finish(self, slot: int) -> Any:
-        """Return the average, null of nothing."""
         count = self._counts[slot]
         return self.total(slot).average(count) if count else None
 
     def partial(self, slot: int) -> Any:
-        """Return sum in parts, and count."""
         return [*self.total(slot).partial(), Int64(self._counts[slot])]
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Add a sum in parts, and a count."""
         super().merge(slot, partial[:5])
         self._counts[slot] += int(partial[5])
 

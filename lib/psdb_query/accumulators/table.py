@@ -1,35 +1,35 @@
-"""Every accumulator MongoDB knows by name, and the module of this package that holds its row.
+"""The registry of MongoDB's accumulators, with the module that implements each.
 
-None marks a name of a MongoDB after 8.2. Each module has `ACCUMULATORS`, a sorted dict of name to
-`compile(argument, context) -> Accumulator`.
+None marks an accumulator that MongoDB added after 8.2. Each module defines `ACCUMULATORS`, a sorted
+dict from name to `compile(argument, context) -> Accumulator`.
 """
 
 from typing import Final
 
 ACCUMULATORS: Final[dict[str, str | None]] = {
-    "$accumulator": "scripted",
+    "$accumulator": "javascript",
     "$addToSet": "collected",
     "$avg": "sums",
-    "$bottom": "ranked",
-    "$bottomN": "ranked",
+    "$bottom": "top_bottom",
+    "$bottomN": "top_bottom",
     "$concatArrays": "collected",
     "$count": "sums",
-    "$first": "ends",
-    "$firstN": "ends",
-    "$last": "ends",
-    "$lastN": "ends",
-    "$max": "extremes",
-    "$maxN": "extremes",
+    "$first": "first_last",
+    "$firstN": "first_last",
+    "$last": "first_last",
+    "$lastN": "first_last",
+    "$max": "min_max",
+    "$maxN": "min_max",
     "$median": "quantiles",
     "$mergeObjects": "collected",
-    "$min": "extremes",
-    "$minN": "extremes",
+    "$min": "min_max",
+    "$minN": "min_max",
     "$percentile": "quantiles",
     "$push": "collected",
     "$setUnion": "collected",
-    "$stdDevPop": "deviations",
-    "$stdDevSamp": "deviations",
+    "$stdDevPop": "std_dev",
+    "$stdDevSamp": "std_dev",
     "$sum": "sums",
-    "$top": "ranked",
-    "$topN": "ranked",
+    "$top": "top_bottom",
+    "$topN": "top_bottom",
 }

@@ -1,10 +1,10 @@
-"""Sort keys of our own, where the ICU library is not installed.
+"""Pure Python collation sort keys, used when the ICU library is not installed.
 
-The order is an approximation of CLDR's root order, built on the tables of `unicodedata`:
-white space, punctuation, symbols, currency signs, digits, then letters by script; letters by
-their base (accents at the second level, case at the third). Locales that give a letter a place
-of its own (Swedish å after z, Spanish ñ after n) are tailored in `psdb_query.collation.tables`;
-what needs a dictionary (Han by stroke or pinyin, Thai reordering) goes by code point.
+The order approximates the CLDR root collation using `unicodedata`: whitespace, punctuation,
+symbols, currency signs, digits, and then letters by script. Letters compare by base letter first,
+by accents at the second level and by case at the third. Locales that move letters (Swedish å after
+z, Spanish ñ after n) are tailored in `psdb_query.collation.tables`. Orders that need more data (Han
+by stroke or pinyin, Thai reordering) fall back to code point order.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 
 def sort_keys(collation: Collation) -> Callable[[str], bytes]:
-    """Return the function that makes the sort keys of a collation."""
+    """Return the sort key function of a collation."""
     return _Encoder(collation).encode
 
 
 _LEVEL: Final = b"\x01"
-"""Between levels: below every weight, so that a shorter text comes first."""
+"""The level separator. It is below every weight, so that a shorter string sorts first."""
 
 _SPACE, _PUNCTUATION, _SYMBOL, _CURRENCY, _DIGIT, _LATIN, _GREEK, _CYRILLIC, _OTHER, _HAN = range(
     0x10, 0x1A
@@ -46,7 +46,7 @@ _VARIANT_FORM: Final = b"\x05"
 
 @dataclass(slots=True)
 class _Levels:
-    """Weights of a text, level by level."""
+    """The weights of a string at each level."""
 
     primary: list[bytes] = field(default_factory=list)
     secondary: list[bytes] = field(default_factory=list)
@@ -64,7 +64,7 @@ class _Levels:
 
 
 class _Encoder:
-    """Sort keys of one collation."""
+    """Computes the sort keys of one collation."""
 
     def __init__(self, collation: Collation) -> None:
         base, _, variant = collation.locale.partition("@collation=")
@@ -79,15 +79,15 @@ class _Encoder:
     def encode(self, text: str) -> bytes:
         levels = _Levels()
         composed = unicodedata.normalize("NFC", text)
-        at = 0
-        while at < len(composed):
-            at += self._take(composed, at, levels)
+        position = 0
+        while position < len(composed):
+            position += self._add_element(composed, position, levels)
         return self._join(levels, text)
 
-    def _take(self, text: str, at: int, levels: _Levels) -> int:
-        """Add the weights of what begins at a place; return how many characters it was."""
-        letter = text[at]
-        pair = text[at : at + 2]
+    def _add_element(self, text: str, position: int, levels: _Levels) -> int:
+        """Add the weights of the collation element at `position`, and return its length."""
+        letter = text[position]
+        pair = text[position : position + 2]
         if pair.lower() in self.contractions:
             base, offset = self.contractions[pair.lower()]
             self._letter(levels, _latin(base, offset), upper=letter.isupper())
@@ -98,11 +98,11 @@ class _Encoder:
             self._letter(levels, _latin(base, offset), upper=letter != folded)
             return 1
         if self.collation.numeric_ordering and letter.isdecimal():
-            end = at + 1
+            end = position + 1
             while end < len(text) and text[end].isdecimal():
                 end += 1
-            self._letter(levels, _number_weight(text[at:end]), upper=False)
-            return end - at
+            self._letter(levels, _number_weight(text[position:end]), upper=False)
+            return end - position
         for part in unicodedata.normalize("NFD", letter):
             self._part(part, levels)
         return 1
@@ -142,8 +142,8 @@ class _Encoder:
 
     def _accent(self, levels: _Levels, mark: int) -> None:
         if levels.secondary:
-            place = MARK_ORDER.get(mark, (mark & 0xFFFF) + 0x100)
-            levels.secondary[-1] += b"\x03" + min(place, 0xFFFF).to_bytes(2, "big")
+            rank = MARK_ORDER.get(mark, (mark & 0xFFFF) + 0x100)
+            levels.secondary[-1] += b"\x03" + min(rank, 0xFFFF).to_bytes(2, "big")
 
     def _is_variable(self, weight: bytes) -> bool:
         if self.collation.alternate != "shifted":
@@ -173,7 +173,7 @@ def _latin(base: str, offset: int) -> bytes:
 
 
 def _number_weight(digits: str) -> bytes:
-    """Weigh a run of digits by its value, however long it is."""
+    """Return the weight of a run of digits of any length, by its numeric value."""
     plain = "".join(str(unicodedata.decimal(digit)) for digit in digits).lstrip("0") or "0"
     size = min(len(plain), 0xFFFF)
     return bytes((_DIGIT, 0x80)) + size.to_bytes(2, "big") + plain.encode()
@@ -181,9 +181,9 @@ def _number_weight(digits: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def primary_weight(letter: str) -> tuple[bytes, bool]:
-    """Return the first-level weight of a character, and whether `shifted` may ignore it.
+    """Return the primary weight of a character, and whether `shifted` may ignore it.
 
-    The weight is empty for characters that never count (controls, formatting).
+    The weight is empty for completely ignorable characters (control and format characters).
     """
     if letter in ASCII_ORDER:
         position = ASCII_ORDER.index(letter)

@@ -1,7 +1,7 @@
-"""Sort keys by ICU, the library that MongoDB's collations are made with.
+"""Collation sort keys from ICU, the library that MongoDB uses.
 
-MongoDB 8.0 has ICU 57; the wheel has a newer one, whose root order and tailorings differ in
-characters that came since and in few places besides.
+MongoDB 8.0 uses ICU 57. The wheel contains a newer version, whose root order and tailorings differ
+for characters added since then and in a few other cases.
 """
 
 from __future__ import annotations
@@ -27,21 +27,20 @@ _ALTERNATE: Final = {"non-ignorable": _VALUE.NON_IGNORABLE, "shifted": _VALUE.SH
 
 
 def sort_keys(collation: Collation) -> Callable[[str], bytes]:
-    """Return the function that makes the sort keys of a collation."""
+    """Return the sort key function of a collation."""
     make = _collator(collation).getSortKey
 
     def sort_key(text: str) -> bytes:
         key: bytes = make(text)
-        return key[:-1]  # it ends with a NUL and has no other
+        return key[:-1]  # drop the terminator, which is the key's only NUL
 
     return sort_key
 
 
 def _collator(collation: Collation) -> Any:
-    # The binding has no call for the last group of variable characters; the locale's name has
-    # a keyword for it.
-    joint = ";" if "@" in collation.locale else "@"
-    locale = icu.Locale(f"{collation.locale}{joint}kv={collation.max_variable}")
+    # The binding cannot set maxVariable directly, so pass it as the locale keyword `kv`.
+    separator = ";" if "@" in collation.locale else "@"
+    locale = icu.Locale(f"{collation.locale}{separator}kv={collation.max_variable}")
     collator = icu.Collator.createInstance(locale)
     attribute: Any = icu.UCollAttribute
     for name, value in (

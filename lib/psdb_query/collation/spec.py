@@ -1,7 +1,7 @@
-"""Collations: the specification of one, and sort keys that order strings by it.
+"""Parsing and validation of collation specifications, and access to their sort keys.
 
-The keys are ICU's (`psdb_query.collation.icu_keys`), as MongoDB's are. Where its wheel is not
-installed, an approximation of ours takes its place (`psdb_query.collation.fallback_keys`).
+As in MongoDB, the keys come from ICU (`psdb_query.collation.icu_keys`). If its wheel is not
+installed, an approximation is used instead (`psdb_query.collation.fallback_keys`).
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ class Collation:
 
     @classmethod
     def parse(cls, spec: Any) -> Collation | None:
-        """Read a collation document; None for the simple collation (`{locale: "simple"}`).
+        """Parse a collation document. Return None for the simple collation.
 
-        Raises MongoError 14 (wrong type), 40414 (no locale), 40415 (unknown field), 2 (unknown
-        locale or value, or a strength out of bounds).
+        Raises TypeMismatch (14), Location40414 if the locale is missing, Location40415 for an
+        unknown field, and BadValue (2) for an unknown locale or an invalid value.
         """
         if spec.__class__ is not dict:
             message = (
@@ -72,17 +72,17 @@ class Collation:
         if locale == "simple":
             return None
         _check_locale(locale, spec)
-        given = {_PYTHON_NAMES[name]: value for name, value in values.items()}
-        collation = cls(locale=locale, **{**_defaults(locale), **given})
+        options = {_PYTHON_NAMES[name]: value for name, value in values.items()}
+        collation = cls(locale=locale, **{**_defaults(locale), **options})
         if version is None:
-            _check_together(collation, spec)
+            _check_option_combination(collation, spec)
         elif version != _VERSION:
             raise MongoError(
                 Code.INCOMPATIBLE_COLLATION_VERSION,
                 f"Requested collation version {version} but the only available collator version "
                 f"was {_VERSION}. Requested collation spec: {text_of(spec)}",
             )
-        return collation  # with a version: as it is stored, and was checked before
+        return collation  # a specification with a version was validated before it was stored
 
     def document(self) -> Document:
         """Return the full specification, as `listIndexes` and `listCollections` show it."""
@@ -91,7 +91,7 @@ class Collation:
         return {"locale": self.locale, **out, "version": _VERSION}
 
     def sort_key(self, text: str) -> bytes:
-        """Return bytes that compare as the texts do; equal bytes mean equal texts."""
+        """Return a key that sorts like the string. Equal keys mean that strings compare equal."""
         return self._key(text)
 
 
@@ -126,17 +126,17 @@ _CHOICES: Final[dict[str, tuple[str, ...]]] = {
 
 
 def _read_field(name: str, value: Any) -> Any:
-    wanted = _FIELD_TYPES.get(name)
-    if wanted is None:
+    expected_type = _FIELD_TYPES.get(name)
+    if expected_type is None:
         raise MongoError(40415, f"BSON field 'collation.{name}' is an unknown field.")
     kind = type_name(value)
     is_number = kind in ("int", "long", "double", "decimal")
-    if kind != wanted and not (wanted == "number" and is_number):
-        expected = "[int, decimal, double, long]" if wanted == "number" else wanted
-        plural = "types" if wanted == "number" else "type"
-        shown = expected if wanted == "number" else f"'{expected}'"
+    if kind != expected_type and not (expected_type == "number" and is_number):
+        expected = "[int, decimal, double, long]" if expected_type == "number" else expected_type
+        plural = "types" if expected_type == "number" else "type"
+        label = expected if expected_type == "number" else f"'{expected}'"
         message = (
-            f"BSON field 'collation.{name}' is the wrong type '{kind}', expected {plural} {shown}"
+            f"BSON field 'collation.{name}' is the wrong type '{kind}', expected {plural} {label}"
         )
         raise MongoError(Code.TYPE_MISMATCH, message)
     if name in _CHOICES and value not in _CHOICES[name]:
@@ -158,8 +158,8 @@ def _read_strength(value: Any) -> int:
     return strength
 
 
-def _check_together(collation: Collation, spec: Document) -> None:
-    """Raise 2 for options that have no meaning at the strength."""
+def _check_option_combination(collation: Collation, spec: Document) -> None:
+    """Raise BadValue (2) for options that have no effect at the collation's strength."""
     if collation.backwards and collation.strength == 1:
         message = f"'backwards' is invalid with 'strength' of 1 in: {text_of(spec)}"
         raise MongoError(Code.BAD_VALUE, message)
@@ -172,14 +172,14 @@ def _check_together(collation: Collation, spec: Document) -> None:
 
 
 def _check_locale(locale: str, spec: Document) -> None:
-    """Raise 2 when there is no such locale: its name must be one of ICU's exactly."""
+    """Raise BadValue (2) unless the locale's name exactly matches one of ICU's."""
     base, at, variant = locale.partition("@collation=")
     if base not in LOCALES or (at and variant not in LOCALES[base]):
         raise MongoError(Code.BAD_VALUE, f"Field 'locale' is invalid in: {text_of(spec)}")
 
 
 def _defaults(locale: str) -> dict[str, Any]:
-    """Return the attributes that a locale sets otherwise than the rest."""
+    """Return the locale-specific defaults that differ from the general ones."""
     base, _, variant = locale.partition("@collation=")
     if variant in SEARCH_VARIANTS:
         return {"normalization": True}
@@ -187,8 +187,8 @@ def _defaults(locale: str) -> dict[str, Any]:
 
 
 def _sort_keys(collation: Collation) -> Callable[[str], bytes]:
-    """Choose who makes the keys; ICU is imported with the first collation, not before."""
-    maker = "icu_keys" if importlib.util.find_spec("icu") else "fallback_keys"
+    """Select the sort key implementation. ICU is not imported until a collation needs it."""
+    module_name = "icu_keys" if importlib.util.find_spec("icu") else "fallback_keys"
     sort_keys: Callable[[Collation], Callable[[str], bytes]]
-    sort_keys = importlib.import_module(f"psdb_query.collation.{maker}").sort_keys
+    sort_keys = importlib.import_module(f"psdb_query.collation.{module_name}").sort_keys
     return sort_keys(collation)

@@ -1,11 +1,11 @@
-"""Tables of the collations: locales, what they set, and letters with places of their own."""
+"""Collation data: the supported locales, their default options and their tailorings."""
 
 from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
-Places: TypeAlias = dict[str, tuple[str, int]]
-"""Letter (lower case, composed) → `(base letter, place behind it)`; place 0 is the base itself."""
+Tailoring: TypeAlias = dict[str, tuple[str, int]]
+"""Maps a lowercase, composed letter to `(base letter, rank after it)`; 0 is the base itself."""
 
 ASCII_ORDER: Final = "\t\n\x0b\x0c\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$"
 """ASCII other than digits and letters in CLDR's root order."""
@@ -22,7 +22,7 @@ EXPANSIONS: Final[dict[str, tuple[str, int]]] = {
     "ł": ("l", 0x0335),
     "œ": ("oe", 0x0002),
 }
-"""Letters that do not decompose: the base letters, and a mark that tells them apart."""
+"""Letters without a Unicode decomposition: their base letters and a distinguishing mark."""
 
 _MARKS: Final = (
     *(0x301, 0x300, 0x306, 0x302, 0x30C, 0x30A, 0x308, 0x30B),
@@ -30,8 +30,8 @@ _MARKS: Final = (
 )
 """Accents in the root order: acute, grave, breve, circumflex, caron, ring, …, macron."""
 
-MARK_ORDER: Final[dict[int, int]] = {mark: place for place, mark in enumerate(_MARKS, 0x10)}
-"""Code of a combining mark → its place; other marks follow by code."""
+MARK_ORDER: Final[dict[int, int]] = {mark: rank for rank, mark in enumerate(_MARKS, 0x10)}
+"""The rank of each common combining mark. Other marks follow in code point order."""
 
 _PLAIN: Final = (
     "af am ar_SA as az be bg bn bo bs bs_Cyrl ca chr cs cy da de de_AT dsb dz ee el en en_US "
@@ -74,28 +74,34 @@ DEFAULTS: Final[dict[str, dict[str, Any]]] = {
     "mt": {"case_first": "upper"},
     "th": {"alternate": "shifted", "normalization": True},
 }
-"""Attributes that a locale sets, by the names of `psdb_query.collation.spec.Collation`."""
+"""Locale-specific defaults, by attribute name of `psdb_query.collation.spec.Collation`."""
 
 SEARCH_VARIANTS: Final = ("search", "searchjl")
-"""Variants with normalization and nothing else set, whatever their locale sets."""
+"""Variants that enable normalization and ignore their locale's other defaults."""
 
 
-def _after(base: str, letters: str) -> Places:
-    """Give each letter the next place behind a base letter."""
+def _after(base: str, letters: str) -> Tailoring:
+    """Return a tailoring that sorts the letters, in order, directly after a base letter."""
     return {letter: (base, 1 + index) for index, letter in enumerate(letters)}
 
 
-_NORDIC: Final[Places] = {"ä": ("z", 1), "å": ("z", 3), "æ": ("z", 1), "ö": ("z", 2), "ø": ("z", 2)}
-_SWEDISH: Final[Places] = {
+_NORDIC: Final[Tailoring] = {
+    "ä": ("z", 1),
+    "å": ("z", 3),
+    "æ": ("z", 1),
+    "ö": ("z", 2),
+    "ø": ("z", 2),
+}
+_SWEDISH: Final[Tailoring] = {
     "ä": ("z", 2),
     "å": ("z", 1),
     "æ": ("z", 2),
     "ö": ("z", 3),
     "ø": ("z", 3),
 }
-_CROATIAN: Final[Places] = {**_after("c", "čć"), "đ": ("d", 1), "š": ("s", 1), "ž": ("z", 1)}
-_CZECH: Final[Places] = {"č": ("c", 1), "ř": ("r", 1), "š": ("s", 1), "ž": ("z", 1)}
-_TURKISH: Final[Places] = {
+_CROATIAN: Final[Tailoring] = {**_after("c", "čć"), "đ": ("d", 1), "š": ("s", 1), "ž": ("z", 1)}
+_CZECH: Final[Tailoring] = {"č": ("c", 1), "ř": ("r", 1), "š": ("s", 1), "ž": ("z", 1)}
+_TURKISH: Final[Tailoring] = {
     "ç": ("c", 1),
     "ğ": ("g", 1),
     "ı": ("h", 1),
@@ -104,7 +110,7 @@ _TURKISH: Final[Places] = {
     "ü": ("u", 1),
 }
 
-TAILORINGS: Final[dict[str, Places]] = {
+TAILORINGS: Final[dict[str, Tailoring]] = {
     "az": {**_TURKISH, "ə": ("e", 1)},
     "bs": _CROATIAN,
     "cs": _CZECH,
@@ -166,7 +172,7 @@ TAILORINGS: Final[dict[str, Places]] = {
     "vi": {**_after("a", "ăâ"), "đ": ("d", 1), "ê": ("e", 1), **_after("o", "ôơ"), "ư": ("u", 1)},
 }
 
-CONTRACTIONS: Final[dict[str, Places]] = {
+CONTRACTIONS: Final[dict[str, Tailoring]] = {
     "cs": {"ch": ("h", 1)},
     "cy": {"ch": ("c", 1), "dd": ("d", 1), "ff": ("f", 1), "ll": ("l", 1), "th": ("t", 1)},
     "hu": {
@@ -180,4 +186,4 @@ CONTRACTIONS: Final[dict[str, Places]] = {
     },
     "sk": {"ch": ("h", 1)},
 }
-"""Pairs of letters that count as one."""
+"""Pairs of letters that sort as a single letter."""

@@ -1,7 +1,7 @@
-"""The proleptic Gregorian calendar in plain integers, over the whole int64 range of dates.
+"""Integer arithmetic on the proleptic Gregorian calendar, over the whole int64 range of dates.
 
-Years are astronomical (year 0 is 1 BC). `days` counts days since 1970-01-01; `ms` counts
-milliseconds since its midnight. Nothing here knows of time zones: see `timezones`.
+Years are astronomical (year 0 is 1 BC). `days` counts days since 1970-01-01, and `ms` counts
+milliseconds since midnight of that day. Time zones are handled in `timezones`.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ DATE_MS_MAX: Final = 2**63 - 1
 _DAYS_BEFORE_MONTH: Final = (0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334)
 _DAYS_IN_MONTH: Final = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 _EPOCH_SHIFT_DAYS: Final = 719_468
-"""Days from 0000-03-01 to 1970-01-01: years that start in March end with the leap day."""
-_ERA_DAYS: Final = 146_097
+"""Days from 0000-03-01 to 1970-01-01. Starting years in March puts the leap day last."""
+_CYCLE_DAYS: Final = 146_097
 """Days in 400 years, after which the calendar repeats."""
 
 
@@ -41,36 +41,34 @@ def days_from_civil(year: int, month: int, day: int) -> int:
     if month <= 2:
         year -= 1
         month += 12
-    era, year_of_era = divmod(year, 400)
+    cycle, year_of_cycle = divmod(year, 400)
     day_of_year = (153 * (month - 3) + 2) // 5
-    day_of_era = year_of_era * 365 + year_of_era // 4 - year_of_era // 100 + day_of_year
-    return era * _ERA_DAYS + day_of_era - _EPOCH_SHIFT_DAYS + day - 1
+    day_of_cycle = year_of_cycle * 365 + year_of_cycle // 4 - year_of_cycle // 100 + day_of_year
+    return cycle * _CYCLE_DAYS + day_of_cycle - _EPOCH_SHIFT_DAYS + day - 1
 
 
 def civil_from_days(days: int) -> tuple[int, int, int]:
     """Year, month and day of a count of days since 1970-01-01."""
-    era, day_of_era = divmod(days + _EPOCH_SHIFT_DAYS, _ERA_DAYS)
-    leap_days = day_of_era // 1460 - day_of_era // 36_524 + day_of_era // 146_096
-    year_of_era = (day_of_era - leap_days) // 365
-    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
+    cycle, day_of_cycle = divmod(days + _EPOCH_SHIFT_DAYS, _CYCLE_DAYS)
+    leap_days = day_of_cycle // 1460 - day_of_cycle // 36_524 + day_of_cycle // 146_096
+    year_of_cycle = (day_of_cycle - leap_days) // 365
+    day_of_year = day_of_cycle - (365 * year_of_cycle + year_of_cycle // 4 - year_of_cycle // 100)
     month_from_march = (5 * day_of_year + 2) // 153
     day = day_of_year - (153 * month_from_march + 2) // 5 + 1
     month = month_from_march + 3 if month_from_march < 10 else month_from_march - 9
-    return era * 400 + year_of_era + (month <= 2), month, day
+    return cycle * 400 + year_of_cycle + (month <= 2), month, day
 
 
 def is_leap(year: int) -> bool:
-    """Tell whether the year has a 29th of February."""
     return year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
 
 
 def days_in_month(year: int, month: int) -> int:
-    """Return 28 to 31."""
     return 29 if month == 2 and is_leap(year) else _DAYS_IN_MONTH[month - 1]
 
 
 def split(ms: int) -> Parts:
-    """Civil date and time of milliseconds since 1970 (local, when the offset was added)."""
+    """Split epoch milliseconds into a civil date and time. Add the offset first for local time."""
     days, rest = divmod(ms, MS_DAY)
     year, month, day = civil_from_days(days)
     seconds, millisecond = divmod(rest, MS_SECOND)
@@ -82,7 +80,7 @@ def split(ms: int) -> Parts:
 def join(
     year: int, month: int, day: int, hour: int, minute: int, second: int, millisecond: int
 ) -> int:
-    """Milliseconds since 1970 of a civil date whose parts may lie out of range and carry over."""
+    """Convert a civil date and time to epoch milliseconds. Out-of-range fields carry over."""
     carried, month_index = divmod(month - 1, 12)
     days = days_from_civil(year + carried, month_index + 1, day)
     return days * MS_DAY + hour * MS_HOUR + minute * MS_MINUTE + second * MS_SECOND + millisecond
@@ -97,7 +95,7 @@ def join_iso(
     second: int,
     millisecond: int,
 ) -> int:
-    """Milliseconds since 1970 of an ISO 8601 week date whose parts may carry over."""
+    """Convert an ISO 8601 week date to epoch milliseconds. Out-of-range fields carry over."""
     days = first_iso_monday(iso_year) + (iso_week - 1) * 7 + iso_day - 1
     return days * MS_DAY + hour * MS_HOUR + minute * MS_MINUTE + second * MS_SECOND + millisecond
 

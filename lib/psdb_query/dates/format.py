@@ -1,6 +1,6 @@
-"""Date formats with `%` specifiers, and dates rendered by one; `date_formatted` reads by one.
+"""Date formatting with `%` specifiers. `format_parser` parses dates with the same formats.
 
-A format is checked and cut into pieces once (`parse_format`).
+`parse_format` validates and tokenizes each format string once.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ Piece = tuple[str, str]
 
 @lru_cache(maxsize=512)
 def parse_format(text: str, letters: str) -> tuple[Piece, ...]:
-    """Cut a format into literals and specifiers of `letters`.
+    """Split a format into literals and the specifiers allowed by `letters`.
 
-    Raises MongoError 18535 for a `%` at the end and 18536 for an unknown letter.
+    Raises Location18535 for a trailing `%` and Location18536 for an unknown specifier.
     """
     pieces: list[Piece] = []
     literal = ""
@@ -107,14 +107,16 @@ _RENDERERS: Final[dict[str, Callable[[calendar.Parts, int, int], str]]] = {
 
 
 def format_date(ms: int, zone: Zone, text: str) -> str:
-    """Render the instant `ms` on the clock of `zone`.
+    """Format the instant `ms` in a time zone.
 
-    Raises MongoError 18535, 18536 (the format) and 18537 (a year outside 0–9999).
+    Raises the errors of `parse_format`, and Location18537 for a year outside 0 to 9999.
     """
     pieces = parse_format(text, TO_STRING_LETTERS)
     offset = zone.offset_ms(ms)
     local = ms + offset
     parts = calendar.split(local)
     days = local // MS_DAY
-    shown = [_RENDERERS[letter](parts, days, offset) if letter else text for letter, text in pieces]
-    return checked_text("".join(shown))
+    rendered = [
+        _RENDERERS[letter](parts, days, offset) if letter else text for letter, text in pieces
+    ]
+    return checked_text("".join(rendered))

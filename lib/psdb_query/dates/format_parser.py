@@ -1,7 +1,7 @@
-"""Dates read by a format.
+"""Parsing of date strings with an explicit `%` format, for `$dateFromString`.
 
-Numbers may have fewer digits than their width. What does not fit is noted, and reading goes on
-with the next digits, so that all faults are told together.
+Numbers may have fewer digits than their field width. After a mismatch the parser records an error
+and continues at the next digits, so that all errors are reported together.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from typing import Final
 
 from psdb_query.dates import calendar
 from psdb_query.dates.format import Piece, parse_format
-from psdb_query.dates.parse_state import Reading, bytes_of, month_number
+from psdb_query.dates.parse_state import ParsedDate, byte_string, month_number
 from psdb_query.dates.timezones import Zone
-from psdb_query.dates.zone_names import ZoneWord, read_zone
+from psdb_query.dates.zone_names import ParsedZone, read_zone
 
 LETTERS: Final = "BGHLMSVYZbdjmuz"
 
@@ -31,44 +31,44 @@ _NUMBERS: Final[dict[str, tuple[int, str]]] = {
     "m": (2, "A two digit month could not be found"),
     "u": (1, "A single digit day of week could not be found"),
 }
-"""Most digits of a numeric specifier and what is said when there are none."""
+"""The maximum width of each numeric specifier, and the error message if it has no digits."""
 _FULL_WIDTH: Final = frozenset("MS")
 
 
 class _Reader:
-    """One pass over a text."""
+    """The state of one pass over a date string."""
 
     def __init__(self, text: str) -> None:
-        self.text = bytes_of(text)
-        self.at = 0
-        self.found = Reading(text)
+        self.text = byte_string(text)
+        self.offset = 0
+        self.parsed = ParsedDate(text)
         self.iso: dict[str, int] = {}
 
-    def complain(self, message: str, at: int | None = None) -> None:
-        """Note a fault at a place, or where the reader stands."""
-        place = self.at if at is None else at
-        self.found.errors.append((place, message, self.text[place : place + 1] or "\0"))
+    def add_error(self, message: str, offset: int | None = None) -> None:
+        """Record an error at the given offset, by default the current one."""
+        position = self.offset if offset is None else offset
+        self.parsed.errors.append((position, message, self.text[position : position + 1] or "\0"))
 
     def number(self, letter: str) -> str | None:
-        """Return the next digits, None where there are none left."""
+        """Consume the digits of a numeric specifier. Return None if they are missing."""
         width, missing = _NUMBERS[letter]
-        start = self.at
+        start = self.offset
         if letter != "u" and self.text[start] not in _DIGITS:
-            self.complain("Unexpected data found.")
-        while self.at < len(self.text) and self.text[self.at] not in _DIGITS:
-            self.at += 1
-        begin = self.at
-        most = min(len(self.text), begin + width)
-        while self.at < most and self.text[self.at] in _DIGITS:
-            self.at += 1
-        digits = self.text[begin : self.at]
+            self.add_error("Unexpected data found.")
+        while self.offset < len(self.text) and self.text[self.offset] not in _DIGITS:
+            self.offset += 1
+        begin = self.offset
+        limit = min(len(self.text), begin + width)
+        while self.offset < limit and self.text[self.offset] in _DIGITS:
+            self.offset += 1
+        digits = self.text[begin : self.offset]
         if not digits or (letter in _FULL_WIDTH and len(digits) < width):
-            self.complain(missing, start)
+            self.add_error(missing, start)
             return None
         return digits
 
     def read(self, letter: str) -> None:
-        """Read one specifier."""
+        """Consume the input for one specifier."""
         special = _SPECIAL.get(letter)
         if special is not None:
             special(self)
@@ -79,65 +79,67 @@ class _Reader:
         if letter == "G":
             self.iso["G"] = int(digits)
         else:
-            setattr(self.found, _FIELDS[letter], int(digits))
+            setattr(self.parsed, _FIELDS[letter], int(digits))
 
 
 def _day_of_year(reader: _Reader) -> None:
-    if reader.found.year is None:
-        reader.complain("A 'day of year' can only come after a year has been found")
+    if reader.parsed.year is None:
+        reader.add_error("A 'day of year' can only come after a year has been found")
     digits = reader.number("j")
-    if digits is not None and reader.found.year is not None:
-        # The days of a year are counted from 0 here, and from 1 where dates are written.
-        days = calendar.days_from_civil(reader.found.year, 1, 1) + int(digits)
-        reader.found.set_date(*calendar.civil_from_days(days))
+    if digits is not None and reader.parsed.year is not None:
+        # `%j` counts from 0 when parsing, although it counts from 1 when formatting.
+        days = calendar.days_from_civil(reader.parsed.year, 1, 1) + int(digits)
+        reader.parsed.set_date(*calendar.civil_from_days(days))
 
 
 def _millisecond(reader: _Reader) -> None:
     digits = reader.number("L")
     if digits is not None:
-        reader.found.millisecond = int(digits.ljust(3, "0"))
+        reader.parsed.millisecond = int(digits.ljust(3, "0"))
 
 
-def _bounded(letter: str, what: str, most: int) -> Callable[[_Reader], None]:
+def _bounded(letter: str, label: str, limit: int) -> Callable[[_Reader], None]:
     def read(reader: _Reader) -> None:
-        start = reader.at
+        start = reader.offset
         digits = reader.number(letter)
         if digits is not None:
-            if not 1 <= int(digits) <= most:
-                reader.complain(f"{what} must be between 1 and {most}", start)
+            if not 1 <= int(digits) <= limit:
+                reader.add_error(f"{label} must be between 1 and {limit}", start)
             reader.iso[letter] = int(digits)
 
     return read
 
 
 def _month_name(reader: _Reader) -> None:
-    end = reader.at
+    end = reader.offset
     while end < len(reader.text) and reader.text[end].isascii() and reader.text[end].isalpha():
         end += 1
-    number = month_number(reader.text[reader.at : end])
+    number = month_number(reader.text[reader.offset : end])
     if number is None:
-        reader.complain("A textual month could not be found")
-    reader.found.month, reader.at = number, end
+        reader.add_error("A textual month could not be found")
+    reader.parsed.month, reader.offset = number, end
 
 
 def _zone(reader: _Reader) -> None:
-    zone = read_zone(reader.text, reader.at)
+    zone = read_zone(reader.text, reader.offset)
     if zone.seconds is None:
-        reader.complain("passing a time zone identifier as part of the string is not allowed")
-    reader.found.zone = zone
-    reader.at = zone.end
+        reader.add_error("passing a time zone identifier as part of the string is not allowed")
+    reader.parsed.zone = zone
+    reader.offset = zone.end
 
 
 def _zone_minutes(reader: _Reader) -> None:
-    sign = reader.text[reader.at]
+    sign = reader.text[reader.offset]
     if sign not in "+-":
-        reader.complain("Invalid timezone offset in minutes")
+        reader.add_error("Invalid timezone offset in minutes")
         return
-    start = reader.at = reader.at + 1
-    while reader.at < len(reader.text) and reader.text[reader.at] in _DIGITS:
-        reader.at += 1
-    minutes = int(reader.text[start : reader.at] or 0)
-    reader.found.zone = ZoneWord(reader.at, -minutes * 60 if sign == "-" else minutes * 60, "")
+    start = reader.offset = reader.offset + 1
+    while reader.offset < len(reader.text) and reader.text[reader.offset] in _DIGITS:
+        reader.offset += 1
+    minutes = int(reader.text[start : reader.offset] or 0)
+    reader.parsed.zone = ParsedZone(
+        reader.offset, -minutes * 60 if sign == "-" else minutes * 60, ""
+    )
 
 
 _FIELDS: Final = {
@@ -156,49 +158,53 @@ _SPECIAL: Final[dict[str, Callable[[_Reader], None]]] = {
 
 
 def read_date(text: str, zone: Zone, format_text: str) -> int:
-    """Read a date by a format; milliseconds since 1970.
+    """Parse a date with a format and return epoch milliseconds.
 
-    Raises MongoError 18535, 18536 (the format) and 241 ConversionFailure (the text).
+    Raises the errors of `parse_format`, and ConversionFailure (241) for an invalid date string.
     """
     pieces = parse_format(format_text, LETTERS)
     reader = _Reader(text)
     _read_pieces(reader, pieces)
     if reader.iso:
         _take_iso(reader)
-    char = reader.text[reader.at : reader.at + 1] or "\0"
-    reader.found.check(reader.at, char, dated=reader.found.year is not None)
-    return reader.found.instant(zone)
+    char = reader.text[reader.offset : reader.offset + 1] or "\0"
+    reader.parsed.check(reader.offset, char, has_date=reader.parsed.year is not None)
+    return reader.parsed.instant(zone)
 
 
 def _read_pieces(reader: _Reader, pieces: tuple[Piece, ...]) -> None:
     size = len(reader.text)
     for letter, literal in pieces:
-        for char in bytes_of(literal) or " ":
-            if reader.at >= size:
-                reader.complain("Not enough data available to satisfy format")
+        for char in byte_string(literal) or " ":
+            if reader.offset >= size:
+                reader.add_error("Not enough data available to satisfy format")
                 return
             if letter:
                 reader.read(letter)
                 continue
-            if reader.text[reader.at] != char:
-                reader.complain("Format literal not found")
-            reader.at += 1
-    if reader.at < size:
-        reader.complain("Trailing data")
+            if reader.text[reader.offset] != char:
+                reader.add_error("Format literal not found")
+            reader.offset += 1
+    if reader.offset < size:
+        reader.add_error("Trailing data")
 
 
 def _take_iso(reader: _Reader) -> None:
-    found, year = reader.found, reader.iso.get("G")
-    natural = (found.year, found.month, found.day) != (None, None, None)
-    for _ in range((found.year is not None) + (natural and year is not None)):
-        reader.complain("Mixing of ISO dates with natural dates is not allowed")
+    parsed, year = reader.parsed, reader.iso.get("G")
+    natural = (parsed.year, parsed.month, parsed.day) != (None, None, None)
+    for _ in range((parsed.year is not None) + (natural and year is not None)):
+        reader.add_error("Mixing of ISO dates with natural dates is not allowed")
     if year is None:
-        place = (reader.at, "The parsed date was invalid", reader.text[reader.at :][:1] or "\0")
-        found.warnings.append(place)
-        found.set_date(None, None, None)
+        warning = (
+            reader.offset,
+            "The parsed date was invalid",
+            reader.text[reader.offset :][:1] or "\0",
+        )
+        parsed.warnings.append(warning)
+        parsed.set_date(None, None, None)
         return
     if natural:
         return
     days = calendar.first_iso_monday(year)
     days += (reader.iso.get("V", 1) - 1) * 7 + reader.iso.get("u", 1) - 1
-    reader.found.set_date(*calendar.civil_from_days(days))
+    reader.parsed.set_date(*calendar.civil_from_days(days))

@@ -1,7 +1,7 @@
-"""What a reader of date strings has found so far, and the date that it makes in the end.
+"""The intermediate result of the date string parsers, and its conversion to a date.
 
-Faults are gathered, and all told together; warnings come after errors. Positions count bytes:
-readers work on a text with one character for each byte of its UTF-8 (`bytes_of`).
+Errors are collected and reported together, followed by warnings. Positions are byte offsets, so the
+parsers work on a string with one character per UTF-8 byte (`byte_string`).
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Final
 from psdb_base.errors import Code, MongoError
 from psdb_query.dates import calendar
 from psdb_query.dates.timezones import Zone
-from psdb_query.dates.zone_names import ZoneWord
+from psdb_query.dates.zone_names import ParsedZone
 from psdb_query.expressions.date_values import within_range
 
-Fault = tuple[int, str, str]
-"""Position, message, and the character there."""
+ParseError = tuple[int, str, str]
+"""The position, the message, and the character at that position."""
 
 MONTHS: Final = (
     "January", "February", "March", "April", "May", "June", "July", "August", "September",
@@ -33,12 +33,12 @@ _MONTH_NUMBERS: Final = (
 
 
 def month_number(word: str) -> int | None:
-    """Return 1 to 12 for a month's name, its abbreviation or a Roman number."""
+    """Return 1 to 12 for a month's name, abbreviation or Roman numeral, otherwise None."""
     return _MONTH_NUMBERS.get(word.lower())
 
 
-def bytes_of(text: str) -> str:
-    """Return a text that has a character for each byte."""
+def byte_string(text: str) -> str:
+    """Return a string with one character for each UTF-8 byte of `text`."""
     return text if text.isascii() else text.encode("utf-8", "surrogatepass").decode("latin-1")
 
 
@@ -48,16 +48,15 @@ def conversion_failure(message: str) -> MongoError:
 
 
 @dataclass(slots=True)
-class Reading:
-    """Parts of a date: None where they were not given.
+class ParsedDate:
+    """The date fields parsed so far. Absent fields are None.
 
     Attributes:
-        text: The whole string, for messages.
-        millisecond: Below 0 where MongoDB's reader leaves it unset.
-        zone: An offset or abbreviation within the string.
-        errors: Faults.
-        warnings: Faults told after the others.
-
+        text: The whole input, for error messages.
+        millisecond: Negative where MongoDB's parser leaves it unset.
+        zone: The UTC offset or zone abbreviation in the string.
+        errors: The parse errors.
+        warnings: Further errors, which are reported after `errors`.
     """
 
     text: str
@@ -68,58 +67,56 @@ class Reading:
     minute: int | None = None
     second: int | None = None
     millisecond: int | None = None
-    zone: ZoneWord | None = None
-    errors: list[Fault] = field(default_factory=list)
-    warnings: list[Fault] = field(default_factory=list)
+    zone: ParsedZone | None = None
+    errors: list[ParseError] = field(default_factory=list)
+    warnings: list[ParseError] = field(default_factory=list)
 
     def set_date(self, year: int | None, month: int | None, day: int | None) -> None:
-        """Set year, month and day."""
         self.year, self.month, self.day = year, month, day
 
     def set_time(self, hour: int, minute: int = 0, second: int = 0, millisecond: int = 0) -> None:
-        """Set the time of the day."""
         self.hour, self.minute, self.second, self.millisecond = hour, minute, second, millisecond
 
-    def check(self, position: int, char: str = "\0", *, dated: bool) -> None:
-        """Refuse what is faulty, or a date or time that does not exist, or parts that are missing.
+    def check(self, position: int, char: str = "\0", *, has_date: bool) -> None:
+        """Raise ConversionFailure (241) for parse errors and invalid or incomplete dates.
 
         Args:
-            position: Where the reader stands.
-            char: What is there.
-            dated: A date was given that has to exist.
-
+            position: The parser's current offset.
+            char: The character at that offset.
+            has_date: Whether the input contained a date, which must then be valid.
         """
         if not _is_time(self.hour or 0, self.minute or 0, self.second or 0):
             self.warnings.append((position, "The parsed time was invalid", char))
-        if dated and not _is_date(self.year, self.month, self.day):
+        if has_date and not _is_date(self.year, self.month, self.day):
             self.warnings.append((position, "The parsed date was invalid", char))
-        faults = "".join(
-            f"; {at}: {message} '{shown if shown.isascii() else chr(0xFFFD)}'"
-            for at, message, shown in self.errors + self.warnings
+        details = "".join(
+            f"; {offset}: {message} '{character if character.isascii() else chr(0xFFFD)}'"
+            for offset, message, character in self.errors + self.warnings
         )
-        if faults:
-            raise conversion_failure(f"Error parsing date string '{self.text}'{faults}")
+        if details:
+            raise conversion_failure(f"Error parsing date string '{self.text}'{details}")
         if None in (self.year, self.month, self.day):
             raise conversion_failure(
                 "an incomplete date/time string has been found, with elements missing: "
                 f'"{self.text}"'
             )
 
-    def instant(self, zone: Zone, moved: int | None = None) -> int:
-        """Return milliseconds since 1970 of a checked reading.
+    def instant(self, zone: Zone, adjusted: int | None = None) -> int:
+        """Return the epoch milliseconds of a date that has passed `check`.
 
         Args:
-            zone: Of a string without a zone; with one it must be UTC.
-            moved: The local time in milliseconds, where it is not simply that of the parts.
-
+            zone: The default time zone. It must be UTC if the string has its own zone.
+            adjusted: The local time in milliseconds, if relative terms changed it.
         """
         if self.zone is not None and not zone.is_utc:
-            what = f"time zone information ('{self.zone.name}')" if self.zone.name else "GMT offset"
+            zone_kind = (
+                f"time zone information ('{self.zone.name}')" if self.zone.name else "GMT offset"
+            )
             raise conversion_failure(
-                f"you cannot pass in a date/time string with {what} together with a timezone "
+                f"you cannot pass in a date/time string with {zone_kind} together with a timezone "
                 "argument"
             )
-        local = self.local() if moved is None else moved
+        local = self.local() if adjusted is None else adjusted
         ms = zone.instant(local) if self.zone is None else local - (self.zone.seconds or 0) * 1000
         if not within_range(ms):
             raise MongoError(
@@ -129,7 +126,7 @@ class Reading:
         return ms
 
     def local(self) -> int:
-        """Return the parts as milliseconds on the clock that they were read from."""
+        """Return the parsed fields as a local time in milliseconds."""
         return calendar.join(
             self.year or 0, self.month or 0, self.day or 0,
             self.hour or 0, self.minute or 0, self.second or 0, self.millisecond or 0,
@@ -141,7 +138,7 @@ def _is_time(hour: int, minute: int, second: int) -> bool:
 
 
 def _is_date(year: int | None, month: int | None, day: int | None) -> bool:
-    """Tell whether there is such a day, as far as one was given."""
+    """Return whether the date exists. A date without a month or a day passes."""
     if month is None or day is None:
         return True
     return 1 <= month <= 12 and 1 <= day <= calendar.days_in_month(year or 0, month)

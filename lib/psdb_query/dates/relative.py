@@ -24,39 +24,39 @@ _SPANS: Final = {
 }  # fmt: skip
 _DAY_SPANS: Final = {"day": 1, "week": 7, "fortnight": 14, "forthnight": 14}
 _MONTH_SPANS: Final = {"month": 1, "year": 12}
-_NOTHING: Final = frozenset(("microsecond", "usec"))
+_IGNORED_UNITS: Final = frozenset(("microsecond", "usec"))
 UNITS: Final = sorted(
     [
-        *(f"{unit}s?" for unit in (*_SPANS, *_DAY_SPANS, *_MONTH_SPANS, *_NOTHING, "weekday")
+        *(f"{unit}s?" for unit in (*_SPANS, *_DAY_SPANS, *_MONTH_SPANS, *_IGNORED_UNITS, "weekday")
           if unit != "week"),
         "weeks", *(f"{day}s?" for day in DAYS), *(day[:3] for day in DAYS),
     ],
     key=len, reverse=True,
 )  # fmt: skip
-"""Patterns of the words, the longest first; a single `week` only follows some of them."""
+"""Patterns for unit words, longest first. Singular `week` is allowed only in some forms."""
 _WORD: Final = re.compile(r"[^ \t,;:/.()-]+")
 
 
 def day_of_week(word: str) -> int | None:
-    """Return 0 for Sunday to 6 for Saturday; names may be cut to three letters."""
+    """Return 0 for Sunday to 6 for Saturday. Only the first three letters are compared."""
     found = (number for name, number in DAYS.items() if name[:3] == word[:3])
     return next(found, None)
 
 
 @dataclass(slots=True)
 class Relative:
-    """What is added to the date in the end.
+    """The relative terms of a date string, which are applied after parsing.
 
     Attributes:
-        ms: Of hours and less.
-        days: Days and weeks.
-        months: Months and years.
-        weekday: A day of the week to go to, from Sunday, 0.
-        behavior: 0: the next one after the day; 1: the day itself counts; 2: that of the same week.
+        ms: The sum of hours and smaller units.
+        days: The sum of days and weeks.
+        months: The sum of months and years.
+        weekday: The day of the week to move to, with Sunday as 0.
+        behavior: How `weekday` is found: 0 for strictly after the date, 1 for on or after the date,
+            and 2 for within the same week.
         edge: 1 for the first day of the month, -1 for the last.
-        nth: Which day of the week of the month: its number (-1: the last) and the weekday.
-        workdays: Days without Saturdays and Sundays.
-
+        nth: The occurrence (-1 for the last) and the weekday, as in `first monday of`.
+        workdays: A number of days that excludes Saturdays and Sundays.
     """
 
     ms: int = 0
@@ -69,17 +69,17 @@ class Relative:
     workdays: int | None = None
 
     def add(self, amount: int, text: str, behavior: int = 1) -> bool:
-        """Add an amount of the unit that a text begins with; tell whether the time is reset."""
+        """Add an amount of the unit that `text` begins with. Return whether to reset the time."""
         match = _WORD.search(text)
         unit = match[0].lower() if match else ""
-        single = unit.removesuffix("s") if unit != "ms" else unit
-        if single in _SPANS:
-            self.ms += amount * _SPANS[single]
-        elif single in _DAY_SPANS:
-            self.days += amount * _DAY_SPANS[single]
-        elif single in _MONTH_SPANS:
-            self.months += amount * _MONTH_SPANS[single]
-        elif single == "weekday":
+        singular = unit.removesuffix("s") if unit != "ms" else unit
+        if singular in _SPANS:
+            self.ms += amount * _SPANS[singular]
+        elif singular in _DAY_SPANS:
+            self.days += amount * _DAY_SPANS[singular]
+        elif singular in _MONTH_SPANS:
+            self.months += amount * _MONTH_SPANS[singular]
+        elif singular == "weekday":
             self.workdays = (self.workdays or 0) + amount
             return True
         elif (weekday := day_of_week(unit)) is not None:
@@ -89,14 +89,14 @@ class Relative:
         return False
 
     def invert(self) -> None:
-        """Turn all amounts around, as `ago` does."""
+        """Negate all amounts, for `ago`."""
         self.ms, self.days, self.months = -self.ms, -self.days, -self.months
         self.workdays = None if self.workdays is None else -self.workdays
         if self.weekday is not None:
             self.weekday = -self.weekday or -7
 
-    def moved(self, local: int) -> int:
-        """Return a local time in milliseconds, moved."""
+    def apply(self, local: int) -> int:
+        """Apply the relative terms to a local time in milliseconds."""
         if self.weekday is not None:
             local += self._to_weekday(local // MS_DAY) * MS_DAY
         days, time = divmod(local, MS_DAY)
@@ -116,12 +116,12 @@ class Relative:
         assert self.weekday is not None
         current = calendar.weekday(days) - 1
         if self.behavior == 2:
-            wanted = self.weekday
-            if current == 0 and wanted != 0:
-                wanted -= 7
-            elif wanted == 0 and current != 0:
-                wanted = 7
-            return wanted - current
+            target = self.weekday
+            if current == 0 and target != 0:
+                target -= 7
+            elif target == 0 and current != 0:
+                target = 7
+            return target - current
         ahead = self.weekday - current
         if (self.days < 0 and ahead < 0) or (self.days >= 0 and ahead <= -self.behavior):
             ahead += 7
@@ -143,13 +143,13 @@ class Relative:
 
 
 def _workdays(days: int, amount: int) -> int:
-    """Return how many days are so many workdays; 0 goes on to one where the day is none."""
+    """Convert workdays to calendar days. Zero workdays from a weekend moves to Monday."""
     step = 1 if amount >= 0 else -1
     weeks, rest = divmod(abs(amount), 5)
-    moved = weeks * 7 * step
-    while calendar.iso_weekday(days + moved) > 5:
-        moved -= step if amount else -step
+    offset = weeks * 7 * step
+    while calendar.iso_weekday(days + offset) > 5:
+        offset -= step if amount else -step
     while rest:
-        moved += step
-        rest -= calendar.iso_weekday(days + moved) <= 5
-    return moved
+        offset += step
+        rest -= calendar.iso_weekday(days + offset) <= 5
+    return offset

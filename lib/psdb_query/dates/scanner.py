@@ -1,7 +1,7 @@
-"""Date strings without a given format: ISO 8601, the common written forms, and relative times.
+"""Parsing of free-form date strings: ISO 8601, common written forms and relative times.
 
-The text is cut from left to right; at each place the form that matches most of it counts, of equal
-ones the first in the table. Each of date, time and zone may occur once.
+The scanner works from left to right and takes the longest match at each position; ties go to the
+earliest pattern in the table. The date, the time and the zone may each occur once.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import cache
 from typing import Final
 
 from psdb_query.dates import calendar
-from psdb_query.dates.parse_state import MONTHS, Reading, bytes_of, month_number
+from psdb_query.dates.parse_state import MONTHS, ParsedDate, byte_string, month_number
 from psdb_query.dates.relative import AMOUNTS, DAYS, UNITS, Relative, day_of_week
 from psdb_query.dates.timezones import Zone
 from psdb_query.dates.zone_names import read_zone
@@ -56,95 +56,95 @@ def _pattern(text: str) -> re.Pattern[str]:
     return re.compile(text, re.IGNORECASE)
 
 
-_WIDE_SPACE: Final = "\xc2\xa0"
-"""The bytes of a space that does not break a line."""
+_NO_BREAK_SPACE: Final = "\xc2\xa0"
+"""The UTF-8 bytes of a non-breaking space."""
 
 
-class _Scan:
-    """One pass over a text."""
+class _Scanner:
+    """The state of one pass over a date string."""
 
     def __init__(self, text: str) -> None:
-        self.text = bytes_of(text).replace(_WIDE_SPACE, "  ") + "\0\0"
-        self.found = Reading(text)
+        self.text = byte_string(text).replace(_NO_BREAK_SPACE, "  ") + "\0\0"
+        self.parsed = ParsedDate(text)
         self.relative: Relative | None = None
-        self.at = 0
+        self.offset = 0
         self.dates = self.times = self.zones = 0
 
     def run(self) -> None:
-        """Read to the end."""
+        """Scan the whole input."""
         while True:
             end, action, match = self._next()
             if match is None:
-                char = self.text[self.at]
+                char = self.text[self.offset]
                 if char == "\0" or char == "\n":
-                    self.found.check(self.at + 1, dated=self.dates > 0)
+                    self.parsed.check(self.offset + 1, has_date=self.dates > 0)
                     return
                 if char not in " .,\t":
-                    self.complain("Unexpected character")
-                self.at += 1
+                    self.add_error("Unexpected character")
+                self.offset += 1
                 continue
             action(self, match[0])
-            self.at = end
+            self.offset = end
 
     def _next(self) -> tuple[int, _Action, re.Match[str] | None]:
-        best: tuple[int, _Action, re.Match[str] | None] = (self.at, _nothing, None)
+        best: tuple[int, _Action, re.Match[str] | None] = (self.offset, _no_op, None)
         for pattern, action in _FORMS:
-            match = _pattern(pattern).match(self.text, self.at)
+            match = _pattern(pattern).match(self.text, self.offset)
             if match is not None and match.end() > best[0]:
                 best = (match.end(), action, match)
         return best
 
-    def complain(self, message: str, *, warning: bool = False) -> None:
-        """Note a fault of the token that is read."""
-        kept = self.found.warnings if warning else self.found.errors
-        kept.append((self.at, message, self.text[self.at]))
+    def add_error(self, message: str, *, warning: bool = False) -> None:
+        """Record an error or a warning at the current token."""
+        messages = self.parsed.warnings if warning else self.parsed.errors
+        messages.append((self.offset, message, self.text[self.offset]))
 
     def begin_date(self) -> bool:
-        """Tell whether a date may come."""
+        """Count a date token. Return False and record an error if it is not the first."""
         self.dates += 1
         if self.dates > 1:
-            self.complain("Double date specification")
+            self.add_error("Double date specification")
         return self.dates == 1
 
     def begin_time(self) -> bool:
-        """Tell whether a time may come."""
+        """Count a time token. Return False and record an error if it is not the first."""
         self.times += 1
         if self.times > 1:
-            self.complain("Double time specification")
+            self.add_error("Double time specification")
         return self.times == 1
 
-    def forget_time(self) -> None:
-        """Let the time be midnight, and another one may come."""
+    def reset_time(self) -> None:
+        """Reset the time to midnight and allow another time token."""
         self.times = 0
-        self.found.set_time(0)
+        self.parsed.set_time(0)
 
     def begin_zone(self) -> bool:
-        """Tell whether a zone may come."""
+        """Count a zone token. Return False and record an error if it is not the first."""
         self.zones += 1
         if self.zones > 1:
-            self.complain("Double timezone specification", warning=self.zones == 2)
+            self.add_error("Double timezone specification", warning=self.zones == 2)
         return self.zones == 1
 
-    def add_relative(self) -> Relative:
-        """Return the relative time."""
+    def relative_terms(self) -> Relative:
+        """Return the relative terms, creating them on first use."""
         if self.relative is None:
             self.relative = Relative()
         return self.relative
 
-    def take_zone(self, text: str) -> None:
-        """Read a zone from a token."""
+    def set_zone(self, text: str) -> None:
+        """Parse a token as the time zone."""
         zone = read_zone(text, 0)
         if zone.seconds is None:
-            self.complain("passing a time zone identifier as part of the string is not allowed")
-        self.found.zone = zone
+            self.add_error("passing a time zone identifier as part of the string is not allowed")
+        self.parsed.zone = zone
 
 
-_Action = Callable[[_Scan, str], None]
+_Action = Callable[[_Scanner, str], None]
 _NUMBER: Final = re.compile("[0-9]+")
 _LETTERS: Final = re.compile("[A-Za-z]+")
 
 
-def _nothing(_scan: _Scan, _text: str) -> None:
+def _no_op(_scan: _Scanner, _text: str) -> None:
     pass
 
 
@@ -158,95 +158,95 @@ def _year(text: str) -> int:
 
 
 def _month_of(text: str) -> int:
-    """Return the number of the first month that a text names."""
-    return next(found for word in _LETTERS.findall(text) if (found := month_number(word)))
+    """Return the number of the first month named in a token."""
+    return next(month for word in _LETTERS.findall(text) if (month := month_number(word)))
 
 
 def _date(order: str) -> _Action:
-    """Return what reads a date: `y`, `m`, `d` are its numbers in order, `M` is a month's name."""
+    """Build a date action. `order` lists the numeric `y`, `m` and `d`; `M` is a month name."""
 
-    def read(scan: _Scan, text: str) -> None:
+    def read(scan: _Scanner, text: str) -> None:
         if not scan.begin_date():
             return
         numbers = iter(_numbers(text))
         parts = {part: next(numbers, None) for part in order if part != "M"}
         month = _month_of(text) if "M" in order else int(parts["m"] or 0)
         year, day = parts.get("y"), parts.get("d", "1")
-        scan.found.set_date(_year(year) if year else None, month, int(day or 1))
+        scan.parsed.set_date(_year(year) if year else None, month, int(day or 1))
 
     return read
 
 
-def _packed_date(scan: _Scan, text: str) -> None:
+def _packed_date(scan: _Scanner, text: str) -> None:
     if scan.begin_date():
-        scan.found.set_date(int(text[:4]), int(text[4:6]), int(text[6:8]))
+        scan.parsed.set_date(int(text[:4]), int(text[4:6]), int(text[6:8]))
 
 
-def _signed_date(scan: _Scan, text: str) -> None:
+def _signed_date(scan: _Scanner, text: str) -> None:
     if scan.begin_date():
         year, month, day = map(int, _numbers(text))
-        scan.found.set_date(-year if text[0] == "-" else year, month, day)
+        scan.parsed.set_date(-year if text[0] == "-" else year, month, day)
 
 
-def _day_of_year(scan: _Scan, text: str) -> None:
-    # The day is not carried over into its month, so that only those of January exist.
+def _day_of_year(scan: _Scanner, text: str) -> None:
+    # The day does not carry over into later months, so only days in January are valid.
     if scan.begin_date():
-        scan.found.set_date(int(text[:4]), 1, int(text[-3:]))
+        scan.parsed.set_date(int(text[:4]), 1, int(text[-3:]))
 
 
-def _iso_week(scan: _Scan, text: str) -> None:
+def _iso_week(scan: _Scanner, text: str) -> None:
     if scan.begin_date():
         digits = "".join(_numbers(text))
         year, week, day = int(digits[:4]), int(digits[4:6]), int(digits[6:] or 1)
-        scan.found.set_date(year, 1, 1)
+        scan.parsed.set_date(year, 1, 1)
         days = calendar.first_iso_monday(year) + (week - 1) * 7 + day - 1
-        scan.add_relative().days += days - calendar.days_from_civil(year, 1, 1)
+        scan.relative_terms().days += days - calendar.days_from_civil(year, 1, 1)
 
 
 def _millisecond(digits: str) -> int:
     return int(digits[:3].ljust(3, "0"))
 
 
-def _half(text: str, hour: int) -> int:
-    """Return the hour of 24, where a text says `am` or `pm`."""
+def _to_24_hour(text: str, hour: int) -> int:
+    """Convert an hour to the 24-hour clock if the token contains `am` or `pm`."""
     match = re.search(r"([ap])\.?m", text, re.IGNORECASE)
     if match is None:
         return hour
     return hour % 12 + (12 if match[1].lower() == "p" else 0)
 
 
-def _time(scan: _Scan, text: str) -> None:
+def _time(scan: _Scanner, text: str) -> None:
     if scan.begin_time():
         hour, minute, second, fraction = (_numbers(text) + ["0"] * 3)[:4]
-        scan.found.set_time(
-            _half(text, int(hour)), int(minute), int(second), _millisecond(fraction)
+        scan.parsed.set_time(
+            _to_24_hour(text, int(hour)), int(minute), int(second), _millisecond(fraction)
         )
 
 
-def _packed_time(scan: _Scan, text: str) -> None:
+def _packed_time(scan: _Scanner, text: str) -> None:
     digits = text.lstrip("tT")
     if len(digits) == 6:
         if scan.begin_time():
-            scan.found.set_time(int(digits[:2]), int(digits[2:4]), int(digits[4:]))
+            scan.parsed.set_time(int(digits[:2]), int(digits[2:4]), int(digits[4:]))
     elif not scan.times:
-        # MongoDB's reader leaves the fraction unset, which counts as some ten seconds less.
+        # MongoDB's parser leaves the fraction unset, which makes the time ten seconds earlier.
         scan.times += 1
-        fraction = scan.found.millisecond
-        scan.found.set_time(
+        fraction = scan.parsed.millisecond
+        scan.parsed.set_time(
             int(digits[:2]), int(digits[2:]), 0, _UNSET_MS if fraction is None else fraction
         )
     elif scan.times == 1:
         scan.times += 1
-        scan.found.year = int(digits)
+        scan.parsed.year = int(digits)
     else:
-        scan.complain("Double time specification")
+        scan.add_error("Double time specification")
 
 
 _UNSET_MS: Final = -10_000
 
 
-def _whole(scan: _Scan, text: str) -> None:
-    """Read year, month, day, hour, minute, second and fraction."""
+def _date_and_time(scan: _Scanner, text: str) -> None:
+    """Parse a full date and time, with an optional fraction and zone."""
     if scan.begin_time() and scan.begin_date():
         text = text.upper()
         digits = "".join(_numbers(text)) if "-" not in text and ":" not in text[:5] else ""
@@ -255,107 +255,107 @@ def _whole(scan: _Scan, text: str) -> None:
             clock = text[9:].replace(":", "")
             parts = [text[:4], text[4:6], text[6:8], clock[:2], clock[2:4], clock[4:6]]
         year, month, day, hour, minute, second = map(int, parts[:6])
-        scan.found.set_date(year, month, day)
+        scan.parsed.set_date(year, month, day)
         fraction = parts[6] if "." in text else "0"
-        scan.found.set_time(hour, minute, second, _millisecond(fraction))
+        scan.parsed.set_time(hour, minute, second, _millisecond(fraction))
         if "." in text and (zone := re.search(r"\.[0-9]+([^0-9].*)", text)):
-            scan.take_zone(zone[1])
+            scan.set_zone(zone[1])
 
 
-def _common_log(scan: _Scan, text: str) -> None:
+def _common_log(scan: _Scanner, text: str) -> None:
     if scan.begin_time() and scan.begin_date():
         day, year, hour, minute, second = map(int, _numbers(text)[:5])
-        scan.found.set_date(year, _month_of(text), day)
-        scan.found.set_time(hour, minute, second)
-        scan.take_zone(text.rpartition(" ")[2])
+        scan.parsed.set_date(year, _month_of(text), day)
+        scan.parsed.set_time(hour, minute, second)
+        scan.set_zone(text.rpartition(" ")[2])
 
 
-def _day_and_time(scan: _Scan, text: str) -> None:
+def _day_and_time(scan: _Scanner, text: str) -> None:
     if scan.begin_date():
         day, *time = _numbers(text)
-        scan.found.set_date(None, _month_of(text), int(day))
+        scan.parsed.set_date(None, _month_of(text), int(day))
         _time(scan, text[text.index(day) + len(day) :] if time else "0")
 
 
-def _lone_year(scan: _Scan, text: str) -> None:
-    scan.found.year = int(text)
+def _lone_year(scan: _Scanner, text: str) -> None:
+    scan.parsed.year = int(text)
 
 
-def _lone_month(scan: _Scan, text: str) -> None:
+def _lone_month(scan: _Scanner, text: str) -> None:
     if scan.begin_date():
-        scan.found.set_date(scan.found.year, _month_of(text), scan.found.day or 0)
+        scan.parsed.set_date(scan.parsed.year, _month_of(text), scan.parsed.day or 0)
 
 
-def _zone(scan: _Scan, text: str) -> None:
+def _zone(scan: _Scanner, text: str) -> None:
     if scan.begin_zone():
-        scan.take_zone(text)
+        scan.set_zone(text)
 
 
-def _epoch(scan: _Scan, text: str) -> None:
+def _epoch(scan: _Scanner, text: str) -> None:
     seconds, _, fraction = text[1:].partition(".")
     scan.dates = scan.times = 0
     if scan.begin_zone():
-        scan.found.set_date(1970, 1, 1)
-        scan.found.set_time(0)
-        scan.found.zone = read_zone("+0", 0)
+        scan.parsed.set_date(1970, 1, 1)
+        scan.parsed.set_time(0)
+        scan.parsed.zone = read_zone("+0", 0)
         sign = -1 if seconds[0] == "-" else 1
-        scan.add_relative().ms += int(seconds) * 1000 + sign * _millisecond(fraction or "0")
+        scan.relative_terms().ms += int(seconds) * 1000 + sign * _millisecond(fraction or "0")
 
 
 def _today(days: int) -> _Action:
-    def read(scan: _Scan, _text: str) -> None:
-        scan.forget_time()
-        scan.add_relative().days += days
+    def read(scan: _Scanner, _text: str) -> None:
+        scan.reset_time()
+        scan.relative_terms().days += days
 
     return read
 
 
-def _noon(scan: _Scan, _text: str) -> None:
-    scan.forget_time()
+def _noon(scan: _Scanner, _text: str) -> None:
+    scan.reset_time()
     scan.times = 1
-    scan.found.set_time(12)
+    scan.parsed.set_time(12)
 
 
-def _edge_of_month(scan: _Scan, text: str) -> None:
-    scan.forget_time()
-    scan.add_relative().edge = -1 if text[0] in "lL" else 1
+def _edge_of_month(scan: _Scanner, text: str) -> None:
+    scan.reset_time()
+    scan.relative_terms().edge = -1 if text[0] in "lL" else 1
 
 
-def _around_hour(scan: _Scan, text: str) -> None:
-    scan.forget_time()
+def _around_hour(scan: _Scanner, text: str) -> None:
+    scan.reset_time()
     scan.times = 1
-    hour = _half(text, int(_numbers(text)[0]))
+    hour = _to_24_hour(text, int(_numbers(text)[0]))
     if text[0] in "bB":
-        scan.found.set_time(hour, 15)
+        scan.parsed.set_time(hour, 15)
     else:
-        scan.found.set_time(hour - 1, 45)
+        scan.parsed.set_time(hour - 1, 45)
 
 
-def _nth_weekday(scan: _Scan, text: str) -> None:
+def _nth_weekday(scan: _Scanner, text: str) -> None:
     amount, day, _ = text.lower().split()
-    scan.forget_time()
+    scan.reset_time()
     weekday = day_of_week(day)
     assert weekday is not None
-    scan.add_relative().nth = (AMOUNTS[amount], weekday)
+    scan.relative_terms().nth = (AMOUNTS[amount], weekday)
 
 
-def _weekday(scan: _Scan, text: str) -> None:
-    relative = scan.add_relative()
-    scan.forget_time()
+def _weekday(scan: _Scanner, text: str) -> None:
+    relative = scan.relative_terms()
+    scan.reset_time()
     relative.weekday = day_of_week(text.lower())
     if relative.behavior != 2:
         relative.behavior = 1
 
 
-def _relative_words(scan: _Scan, text: str) -> None:
+def _relative_words(scan: _Scanner, text: str) -> None:
     amount, _, unit = text.lower().replace("\t", " ").partition(" ")
-    relative = scan.add_relative()
+    relative = scan.relative_terms()
     if relative.add(AMOUNTS.get(amount, 0), unit, 0 if amount != "this" else 1):
-        scan.forget_time()
+        scan.reset_time()
 
 
-def _relative_week(scan: _Scan, text: str) -> None:
-    relative = scan.add_relative()
+def _relative_week(scan: _Scanner, text: str) -> None:
+    relative = scan.relative_terms()
     relative.add(AMOUNTS[text.lower().split()[0]], "week")
     relative.behavior = 2
     if relative.weekday is None:
@@ -365,20 +365,20 @@ def _relative_week(scan: _Scan, text: str) -> None:
 _SIGNED: Final = re.compile(r"([+-]*)[ \t]*([0-9]+)[ \t]*(.*)", re.DOTALL)
 
 
-def _relative(scan: _Scan, text: str) -> None:
+def _relative(scan: _Scanner, text: str) -> None:
     match = _SIGNED.match(text)
     assert match is not None
     amount = int(match[2]) * (-1 if "-" in match[1] else 1)
-    scan.add_relative().add(amount, match[3])
+    scan.relative_terms().add(amount, match[3])
 
 
-def _ago(scan: _Scan, _text: str) -> None:
-    scan.add_relative().invert()
+def _ago(scan: _Scanner, _text: str) -> None:
+    scan.relative_terms().invert()
 
 
 _FORMS: Final[tuple[tuple[str, _Action], ...]] = (
     ("yesterday", _today(-1)),
-    ("now", _nothing),
+    ("now", _no_op),
     ("noon", _noon),
     ("midnight|today", _today(0)),
     ("tomorrow", _today(1)),
@@ -402,11 +402,11 @@ _FORMS: Final[tuple[tuple[str, _Action], ...]] = (
     (r"NAMESEPSDAY[,.stndrh\t ]+YEAR|NAMESEPSDAY(?:[,.stndrh\t ]+|\0)", _date("Mdy")),
     ("DAYSUFFIXSEPSNAME", _date("dM")),
     ("YEAR4MONTHLZDAYLZ", _packed_date),
-    (r"YEAR4-MONTHLZ-DAYLZ(?-i:T)HOURLZ:MINUTELZ:SECONDLZ\.[0-9]+OFFSET?", _whole),
+    (r"YEAR4-MONTHLZ-DAYLZ(?-i:T)HOURLZ:MINUTELZ:SECONDLZ\.[0-9]+OFFSET?", _date_and_time),
     ("YEAR4MONTHLZDAYLZ(?-i:T)HOUR:MINUTELZ:SECONDLZ|YEAR4MONTHLZDAYLZtHOURMINUTELZSECONDLZ",
-     _whole),
-    ("YEAR4-MONTH-DAY(?-i:T)HOUR:MINUTE:SECOND", _whole),
-    ("YEAR4:MONTHLZ:DAYLZ HOURLZ:MINUTELZ:SECONDLZ", _whole),
+     _date_and_time),
+    ("YEAR4-MONTH-DAY(?-i:T)HOUR:MINUTE:SECOND", _date_and_time),
+    ("YEAR4:MONTHLZ:DAYLZ HOURLZ:MINUTELZ:SECONDLZ", _date_and_time),
     ("YEAR4[.-]?(?:36[0-6]|3[0-5][0-9]|[12][0-9]{2}|0[1-9][0-9]|00[1-9])", _day_of_year),
     ("YEAR4-?(?-i:W)(?:5[0-3]|[1-4][0-9]|0[1-9])(?:-?[0-7])?", _iso_week),
     ("ABBR-DAYLZ-YEAR", _date("Mdy")),
@@ -424,37 +424,37 @@ _FORMS: Final[tuple[tuple[str, _Action], ...]] = (
     (r"[+-]*[ \t]*[0-9]{1,13}(?:SPACE)?(?:UNIT|week)", _relative),
 )  # fmt: skip
 
-_PLAIN: Final = re.compile(
+_ISO_8601: Final = re.compile(
     r"([0-9]{4})-(1[0-2]|0[1-9])-(2[0-8]|[01][0-9])"
     r"(?:[Tt ]([01][0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9])(?:\.([0-9]+))?)?([Zz]?))?\Z"
 )
-"""What most dates look like; read without the search for the longest match."""
-_AROUND: Final = " \t\n\r\v\f\0\xa0"
-"""What does not count at either end."""
+"""The common ISO 8601 form, which a fast path parses without the longest-match search."""
+_STRIPPED: Final = " \t\n\r\v\f\0\xa0"
+"""Characters that are stripped from both ends of the input."""
 
 
 def scan_date(text: str, zone: Zone) -> int:
-    """Read a date in any form; milliseconds since 1970.
+    """Parse a free-form date string and return epoch milliseconds.
 
-    Raises MongoError 241 ConversionFailure.
+    Raises ConversionFailure (241) if the string is invalid.
     """
-    plain = _PLAIN.match(text)
-    if plain is not None and plain[3] != "00" and (zone.is_utc or not plain[8]):
-        year, month, day, hour, minute, second, fraction, _ = plain.groups()
+    iso = _ISO_8601.match(text)
+    if iso is not None and iso[3] != "00" and (zone.is_utc or not iso[8]):
+        year, month, day, hour, minute, second, fraction, _ = iso.groups()
         local = calendar.join(
             int(year), int(month), int(day), int(hour or 0), int(minute or 0), int(second or 0),
             _millisecond(fraction or "0"),
         )  # fmt: skip
-        return local if plain[8] else zone.instant(local)
+        return local if iso[8] else zone.instant(local)
     return _scan(text, zone)
 
 
 def _scan(text: str, zone: Zone) -> int:
-    scan = _Scan(text)
-    scan.text = scan.text.strip(_AROUND) + "\0\0\0"
+    scan = _Scanner(text)
+    scan.text = scan.text.strip(_STRIPPED) + "\0\0\0"
     if scan.text[0] == "\0":
-        scan.complain("Empty string")
-        scan.found.check(0, dated=False)
+        scan.add_error("Empty string")
+        scan.parsed.check(0, has_date=False)
     scan.run()
-    moved = None if scan.relative is None else scan.relative.moved(scan.found.local())
-    return scan.found.instant(zone, moved)
+    adjusted = None if scan.relative is None else scan.relative.apply(scan.parsed.local())
+    return scan.parsed.instant(zone, adjusted)

@@ -1,8 +1,9 @@
 """Time zones: Olson names from the `tzdata` package, and fixed offsets such as `+05:30`.
 
-Civil arithmetic is `calendar`'s; the standard library's zoneinfo only tells offsets. It knows
-the years 1 to 9999, so an instant after that is asked for 400 years (a whole number of weeks and
-of calendar cycles) at a time earlier, and one before it has the zone's earliest offset.
+`calendar` does the date arithmetic, and the standard library's `zoneinfo` supplies only the
+offsets. It supports the years 1 to 9999. A later instant is shifted back by a multiple of 400
+years, which preserves both the calendar and the weekday. An earlier instant uses the zone's
+earliest offset.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _UTC_NAMES: Final = frozenset(("Etc/UCT", "Etc/UTC", "Etc/Zulu", "UCT", "UTC", "
 
 
 class Zone:
-    """A time zone; `name` is how it was asked for."""
+    """A time zone. `name` is the identifier that it was looked up by."""
 
     __slots__ = ("_fixed_ms", "_info", "is_utc", "name")
 
@@ -38,7 +39,7 @@ class Zone:
         self.is_utc = info is None and fixed_ms == 0
 
     def offset_ms(self, ms: int) -> int:
-        """Milliseconds to add to the instant `ms` (since 1970, UTC) to read the zone's clock."""
+        """Return the zone's UTC offset in milliseconds at the instant `ms`."""
         if self._info is None:
             return self._fixed_ms
         seconds = _within_zoneinfo(ms // 1000)
@@ -47,22 +48,22 @@ class Zone:
         return _milliseconds(local.utcoffset())
 
     def local(self, ms: int) -> int:
-        """Return the reading of the zone's clock, as milliseconds, at the instant `ms`."""
+        """Convert an instant to the zone's local time, in milliseconds."""
         return ms + self.offset_ms(ms)
 
     def instant(self, local_ms: int, offset_ms: int | None = None) -> int:
-        """Return the instant at which the zone's clock shows `local_ms`.
+        """Convert a local time to an instant.
 
-        A reading that occurs twice is taken at `offset_ms` from UTC where it occurs so, else the
-        second time; one that is skipped is moved on by what was skipped (02:30 becomes 03:30 when
-        the clock springs from 2 to 3).
+        An ambiguous local time uses `offset_ms` if that is one of its offsets, and otherwise its
+        second occurrence. A local time in a gap moves forward by the length of the gap: 02:30
+        becomes 03:30 when clocks jump from 02:00 to 03:00.
         """
         if self._info is None:
             return local_ms - self._fixed_ms
         seconds = _within_zoneinfo(local_ms // 1000)
-        reading = (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=self._info)
-        first = _milliseconds(reading.utcoffset())
-        second = _milliseconds(reading.replace(fold=1).utcoffset())
+        wall_time = (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=self._info)
+        first = _milliseconds(wall_time.utcoffset())
+        second = _milliseconds(wall_time.replace(fold=1).utcoffset())
         return local_ms - (first if first == offset_ms else min(first, second))
 
 
@@ -90,9 +91,9 @@ def _zone_names() -> frozenset[str]:
 
 @lru_cache(maxsize=1024)
 def find_zone(name: str) -> Zone:
-    """Return the zone of an Olson name (in its exact case) or of an offset `±hh[[:]mm]`.
+    """Look up a case-sensitive Olson name or an offset of the form `±hh[[:]mm]`.
 
-    Raises MongoError 40485 when there is none.
+    Raises Location40485 if the zone is unknown.
     """
     if name in _UTC_NAMES:
         return Zone(name, 0, None)
@@ -118,12 +119,12 @@ def _load(name: str) -> tzinfo:
 
 
 def zone_operand(value: Any) -> Zone:
-    """Return the zone that a timezone operand names; MongoError 40517 or 40485."""
+    """Return the zone of a `timezone` operand. Raises Location40517 or Location40485."""
     if type(value) is not str:
         raise MongoError(40517, f"timezone must evaluate to a string, found {type_name(value)}")
     return find_zone(value)
 
 
 def zone_reader(operands: Mapping[str, Expr]) -> Callable[[Any, Env], Zone | None]:
-    """Return what gives an evaluation's zone: UTC without an operand, None for a nullish one."""
+    """Return an evaluator for the `timezone` operand: UTC if absent, None if nullish."""
     return parsed_operand(operands, "timezone", zone_operand, UTC)

@@ -1,4 +1,4 @@
-"""Time zones as words and offsets within date strings: `EST`, `GMT+2`, `-03:30`."""
+"""Parsing of time zone abbreviations and offsets in date strings: `EST`, `GMT+2`, `-03:30`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ABBREVIATIONS: Final[dict[str, int]] = {
     "WEST": 3600, "WET": 0, "WIB": 25200, "WIT": 32400, "WITA": 28800, "WMT": 5040, "X": -39600,
     "Y": -43200, "YDDT": -25200, "YDT": -28800, "YST": -32400, "YWT": -28800, "Z": 0,
 }  # fmt: skip
-"""Abbreviations, letters of military zones among them, in seconds east of Greenwich."""
+"""UTC offsets in seconds by abbreviation, including the military zone letters."""
 
 _OFFSET: Final = re.compile(r"(?:GMT)?([+-])([0-9:]*)")
 _COLONS: Final = re.compile(r"([0-9]{1,2}):([0-9]{1,2})(?::([0-9]{2}))?\Z")
@@ -37,14 +37,13 @@ _DIGITS: Final = re.compile(r"([0-9]{1,2}?)(?:([0-9]{2})([0-9]{2})?)?\Z")
 _WORD: Final = re.compile(r"[A-Za-z0-9/_+-]*")
 
 
-class ZoneWord(NamedTuple):
-    """A zone that was read: where its text ends, and what it is.
+class ParsedZone(NamedTuple):
+    """A time zone parsed from a date string.
 
     Attributes:
-        end: Position after it.
-        seconds: East of Greenwich; None for a word that is no abbreviation.
-        name: The abbreviation, "" for an offset.
-
+        end: The position after the zone's text.
+        seconds: The UTC offset, or None for a word that is not a known abbreviation.
+        name: The abbreviation, or "" for a numeric offset.
     """
 
     end: int
@@ -52,8 +51,8 @@ class ZoneWord(NamedTuple):
     name: str
 
 
-def read_zone(text: str, start: int) -> ZoneWord:
-    """Read a zone, in parentheses or not."""
+def read_zone(text: str, start: int) -> ParsedZone:
+    """Parse a time zone, which may be in parentheses."""
     while text[start : start + 1] in (" ", "\t", "("):
         start += 1
     offset = _OFFSET.match(text, start)
@@ -61,14 +60,14 @@ def read_zone(text: str, start: int) -> ZoneWord:
         seconds = _seconds(offset[2])
         if seconds is not None and offset[1] == "-":
             seconds = -seconds
-        return _closed(text, ZoneWord(offset.end(), seconds, ""))
+        return _skip_closing_parentheses(text, ParsedZone(offset.end(), seconds, ""))
     word = _WORD.match(text, start)
     assert word is not None
     name = word[0].upper()
-    return _closed(text, ZoneWord(word.end(), ABBREVIATIONS.get(name), name))
+    return _skip_closing_parentheses(text, ParsedZone(word.end(), ABBREVIATIONS.get(name), name))
 
 
-def _closed(text: str, zone: ZoneWord) -> ZoneWord:
+def _skip_closing_parentheses(text: str, zone: ParsedZone) -> ParsedZone:
     end = zone.end
     while text[end : end + 1] == ")":
         end += 1
@@ -76,7 +75,7 @@ def _closed(text: str, zone: ZoneWord) -> ZoneWord:
 
 
 def _seconds(digits: str) -> int | None:
-    """Return what `3`, `0330`, `3:30` or `03:30:15` stand for."""
+    """Convert an offset such as `3`, `0330`, `3:30` or `03:30:15` to seconds."""
     match = _COLONS.match(digits) or _DIGITS.match(digits)
     if match is None:
         return None

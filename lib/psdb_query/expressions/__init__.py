@@ -1,1 +1,5 @@
-"""Aggregation expressions: `core` compiles, `table` names the families, one module a family."""
+"""Aggregation expressions.
+
+`core` is the compiler, `table` maps operator names to modules, and most other modules implement one
+family of operators.
+"""

@@ -1,6 +1,7 @@
-"""Accumulators as expressions: over several operands, or over the array that is the only one.
+"""Accumulators used as expressions, such as `$sum`, `$max` and `$percentile`.
 
-Values an accumulator does not count (strings for `$sum`, null for `$max`, …) are passed over.
+Each aggregates its operands, or the elements of its only operand if that is an array. Values that
+the accumulator does not apply to (strings for `$sum`, null for `$max`) are ignored.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     commutative,
     compile_args,
@@ -28,13 +29,13 @@ from psdb_query.expressions.core import (
     derive,
     is_nullish,
 )
-from psdb_query.steps import watched
+from psdb_query.steps import counted_if_long
 
 _Fold = Callable[[list[Any], CompileContext], Any]
 
 
-def _over(name: str, fold: _Fold, *, gathers: bool = False) -> Operator:
-    """Return the operator that folds values; one that `gathers` looks at constants last."""
+def _aggregate_operator(name: str, fold: _Fold, *, is_commutative: bool = False) -> Operator:
+    """Build an operator that folds its values. A commutative one evaluates constants last."""
 
     def build(operands: list[Expr], ctx: CompileContext) -> Expr:
         evaluates = [operand.evaluate for operand in operands]
@@ -50,14 +51,14 @@ def _over(name: str, fold: _Fold, *, gathers: bool = False) -> Operator:
 
         return derive(evaluate, operands)
 
-    if gathers:
+    if is_commutative:
         return commutative(name, build)
     return Operator(lambda spec, ctx: build(compile_args(spec, ctx, name), ctx))
 
 
 def _sum(values: list[Any], _ctx: CompileContext) -> Any:
     total = Total()
-    for value in watched(values):
+    for value in counted_if_long(values):
         total.add(value)
     return total.result()
 
@@ -65,7 +66,7 @@ def _sum(values: list[Any], _ctx: CompileContext) -> Any:
 def _average(values: list[Any], _ctx: CompileContext) -> Any:
     total = Total()
     count = 0
-    for value in watched(values):  # here, unlike in $group, longs are averaged as doubles
+    for value in counted_if_long(values):  # unlike $group, this averages longs as doubles
         count += total.add(float(value) if type(value) is Int64 else value)
     return total.average(count) if count else None
 
@@ -76,7 +77,7 @@ def doubles_of(values: list[Any]) -> list[float]:
 
 
 def standard_deviation(numbers: list[float], *, sample: bool) -> float | None:
-    """Return the deviation of a population or sample by Welford's method; None if undefined."""
+    """Return the standard deviation by Welford's method, or None if it is undefined."""
     count, mean, squares = 0, 0.0, 0.0
     for number in numbers:
         count += 1
@@ -91,11 +92,11 @@ def standard_deviation(numbers: list[float], *, sample: bool) -> float | None:
 
 
 def _extreme(sign: int) -> _Fold:
-    """Return the least (-1) or greatest (1) of the values; the first of equal ones."""
+    """Return a fold for the minimum (-1) or maximum (1). The first of equal values wins."""
 
     def fold(values: list[Any], ctx: CompileContext) -> Any:
         best: Any = None
-        for value in watched(values):
+        for value in counted_if_long(values):
             if is_nullish(value):
                 continue
             if best is None or order.compare(value, best, ctx.collation) * sign > 0:
@@ -108,8 +109,8 @@ def _extreme(sign: int) -> _Fold:
 # $median and $percentile.
 
 
-def _quantile_fields(name: str, required: tuple[str, ...], not_object: int) -> Named:
-    return Named(
+def _quantile_fields(name: str, required: tuple[str, ...], not_object: int) -> NamedOperands:
+    return NamedOperands(
         name,
         required=required,
         not_object=(not_object, "specification must be an object; found {name}: {value}"),
@@ -122,13 +123,13 @@ _MEDIAN: Final = _quantile_fields("$median", ("input", "method"), 7436201)
 _PERCENTILE: Final = _quantile_fields("$percentile", ("input", "method", "p"), 7436200)
 
 
-def _quantile_operands(fields: Named, spec: Any) -> dict[str, Any]:
-    """Return the operands of `$median` or `$percentile`, checked but not compiled."""
+def _quantile_operands(fields: NamedOperands, spec: Any) -> dict[str, Any]:
+    """Validate and return the uncompiled operands of `$median` or `$percentile`."""
     for name, value in fields.read(spec):
         if name != "method":
             continue
         if value is None:
-            raise fields.complain(fields.missing[""], name)
+            raise fields.error(fields.missing[""], name)
         if type(value) is not str:
             raise MongoError(
                 Code.TYPE_MISMATCH,
@@ -144,7 +145,7 @@ def _quantile_operands(fields: Named, spec: Any) -> dict[str, Any]:
 
 
 def fractions_of(value: Any) -> list[float]:
-    """Check an evaluated `p`: a filled array of numbers from 0 to 1."""
+    """Validate an evaluated `p`, which must be a non-empty array of numbers from 0 to 1."""
     message = "The $percentile 'p' field must be an array of numbers from [0.0, 1.0], but found: "
     if type(value) is not list or not value:
         raise MongoError(7750301, message + value_text(value))
@@ -160,7 +161,7 @@ def fractions_of(value: Any) -> list[float]:
 
 
 def compile_fractions(spec: Any, ctx: CompileContext) -> Expr:
-    """Compile `p`: it may read constants and variables, but no document."""
+    """Compile `p`, which may use constants and variables but not document fields."""
     expr = compile_expression(spec, replace(ctx, fold=True))
     if expr.is_constant:
         fractions_of(expr.value)
@@ -174,12 +175,12 @@ def compile_fractions(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def percentile(ordered: list[float], fraction: float) -> float:
-    """Return the element of a sorted, not empty list at the discrete percentile 0.0–1.0."""
+    """Return the discrete percentile (`fraction` from 0 to 1) of a sorted, non-empty list."""
     position = math.ceil(len(ordered) * fraction) - 1
     return ordered[min(max(position, 0), len(ordered) - 1)]
 
 
-def _ordered(value: Any) -> list[float]:
+def _sorted_numbers(value: Any) -> list[float]:
     values = value if type(value) is list else [value]
     return sorted(number for number in doubles_of(values) if not math.isnan(number))
 
@@ -190,7 +191,7 @@ def _compile_median(spec: Any, ctx: CompileContext) -> Expr:
     values = source.evaluate
 
     def evaluate(doc: Any, env: Env) -> float | None:
-        ordered = _ordered(values(doc, env))
+        ordered = _sorted_numbers(values(doc, env))
         return percentile(ordered, 0.5) if ordered else None
 
     return derive(evaluate, (source,))
@@ -200,27 +201,27 @@ def _compile_percentile(spec: Any, ctx: CompileContext) -> Expr:
     operands = _quantile_operands(_PERCENTILE, spec)
     source = compile_expression(operands["input"], ctx)
     fractions = compile_fractions(operands["p"], ctx)
-    values, wanted = source.evaluate, fractions.evaluate
+    values, read_fractions = source.evaluate, fractions.evaluate
 
     def evaluate(doc: Any, env: Env) -> list[float | None]:
-        ordered = _ordered(values(doc, env))
-        found = fractions_of(wanted(doc, env))
+        ordered = _sorted_numbers(values(doc, env))
+        found = fractions_of(read_fractions(doc, env))
         return [percentile(ordered, fraction) if ordered else None for fraction in found]
 
     return derive(evaluate, (source, fractions))
 
 
 OPERATORS: Final[dict[str, Operator]] = {
-    "$avg": _over("$avg", _average),
-    "$max": _over("$max", _extreme(1), gathers=True),
+    "$avg": _aggregate_operator("$avg", _average),
+    "$max": _aggregate_operator("$max", _extreme(1), is_commutative=True),
     "$median": Operator(_compile_median),
-    "$min": _over("$min", _extreme(-1), gathers=True),
+    "$min": _aggregate_operator("$min", _extreme(-1), is_commutative=True),
     "$percentile": Operator(_compile_percentile),
-    "$stdDevPop": _over(
+    "$stdDevPop": _aggregate_operator(
         "$stdDevPop", lambda values, _ctx: standard_deviation(doubles_of(values), sample=False)
     ),
-    "$stdDevSamp": _over(
+    "$stdDevSamp": _aggregate_operator(
         "$stdDevSamp", lambda values, _ctx: standard_deviation(doubles_of(values), sample=True)
     ),
-    "$sum": _over("$sum", _sum),
+    "$sum": _aggregate_operator("$sum", _sum),
 }

@@ -1,7 +1,8 @@
 """Arithmetic operators.
 
-Null, missing and undefined operands give null before any other operand is looked at, in the
-order of the operands, as in MongoDB; what is no number is refused with the operator's code.
+As in MongoDB, operands are checked in order, and a null, missing or undefined operand makes the
+result null without checking the later ones. A non-numeric operand raises the operator's own error
+code.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from bson.int64 import Int64
 from psdb_base.errors import Code, MongoError
 from psdb_query import decimal_quad, numeric
 from psdb_query.context import CompileContext, Env, Evaluate
-from psdb_query.describe import shown_double, type_name
+from psdb_query.describe import format_double, type_name
 from psdb_query.expressions.core import (
     Expr,
     Operator,
@@ -32,12 +33,12 @@ from psdb_query.numeric import RANKS
 
 
 def not_numeric(name: str, value: Any) -> MongoError:
-    """Return the error of an operator of one number that was given something else."""
+    """Return the error for a non-numeric operand of a unary numeric operator."""
     return MongoError(28765, f"{name} only supports numeric types, not {type_name(value)}")
 
 
 def numeric_unary(name: str, function: Callable[[Any], Any]) -> Operator:
-    """Return the operator of one number: null for nullish, 28765 for what is no number."""
+    """Build a unary numeric operator: nullish gives null, a non-number raises Location28765."""
 
     def apply(value: Any) -> Any:
         if type(value) in RANKS:
@@ -59,7 +60,7 @@ def _add_error(value: Any) -> MongoError:
 
 
 def _add_dates(total: Any, date: DatetimeMS | None, value: Any) -> tuple[Any, DatetimeMS]:
-    """Continue a sum in which a date occurs: from there on it counts whole milliseconds."""
+    """Add to a sum that involves a date. From the date on, the sum is in whole milliseconds."""
     if type(value) is not DatetimeMS:
         assert date is not None
         return total, numeric.date_plus(int(date) + numeric.milliseconds(value))
@@ -94,22 +95,22 @@ def _add_two(first: Evaluate, second: Evaluate) -> Evaluate:
         if type(left) is float:
             right = second(doc, env)
             if type(right) is float:
-                return 0.0 + left + right  # -0.0 and -0.0 give 0.0, as for any sum
+                return 0.0 + left + right  # start from 0.0 like any sum, so -0.0 + -0.0 is 0.0
             return _add_all([left, right], (), doc, env)
         return _add_all([left], rest, doc, env)
 
     return evaluate
 
 
-def _add_all(known: list[Any], evaluates: Any, doc: Any, env: Env) -> Any:
-    """Add the values already evaluated, then those of `evaluates`; stop at the first nullish."""
+def _add_all(evaluated: list[Any], evaluates: Any, doc: Any, env: Env) -> Any:
+    """Add the evaluated values, then the remaining operands. Stop at the first nullish one."""
     total: Any = 0
     date: DatetimeMS | None = None
-    for position in range(len(known) + len(evaluates)):
-        if position < len(known):
-            value = known[position]
+    for position in range(len(evaluated) + len(evaluates)):
+        if position < len(evaluated):
+            value = evaluated[position]
         else:
-            value = evaluates[position - len(known)](doc, env)
+            value = evaluates[position - len(evaluated)](doc, env)
         kind = type(value)
         if kind is DatetimeMS or (date is not None and kind in RANKS):
             total, date = _add_dates(total, date, value)
@@ -131,8 +132,8 @@ def _compile_multiply(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def _multiply_two(first: Evaluate, second: Evaluate) -> Evaluate:
-    """Multiply two operands, mostly doubles."""
-    whole = _multiply_all([first, second])
+    """Multiply two operands, with a fast path for doubles."""
+    general_case = _multiply_all([first, second])
 
     def evaluate(doc: Any, env: Env) -> Any:
         left = first(doc, env)
@@ -141,7 +142,7 @@ def _multiply_two(first: Evaluate, second: Evaluate) -> Evaluate:
             kind = type(right)
             if kind is float or kind is int:
                 return left * right
-        return whole(doc, env)
+        return general_case(doc, env)
 
     return evaluate
 
@@ -165,7 +166,7 @@ def _multiply_all(evaluates: list[Evaluate]) -> Evaluate:
 
 
 class _Product:
-    """A running product: exact while it is a long, else of doubles from the first factor on."""
+    """A running product: exact while it fits in a long, otherwise computed entirely in doubles."""
 
     __slots__ = ("decimal", "double", "rank", "whole")
 
@@ -176,7 +177,6 @@ class _Product:
         self.rank = numeric.INT
 
     def multiply(self, value: Any) -> None:
-        """Multiply by a number."""
         if self.decimal is not None or type(value) is Decimal128:
             if self.decimal is None:
                 is_double = self.rank == numeric.DOUBLE
@@ -192,7 +192,7 @@ class _Product:
                     self.rank = numeric.DOUBLE
 
     def result(self) -> Any:
-        """Return the product as BSON has it."""
+        """Return the product with its BSON numeric type."""
         if self.decimal is not None:
             return numeric.decimal128(self.decimal)
         return self.double if self.rank == numeric.DOUBLE else numeric.whole(self.whole, self.rank)
@@ -218,7 +218,7 @@ def _subtract(left: Any, right: Any) -> Any:
 
 
 def _difference(milliseconds: int) -> Int64:
-    """Return a difference of dates, which wraps around where it is too large for a long."""
+    """Return a difference of dates as a long, wrapping around on overflow."""
     return Int64((milliseconds - numeric.INT64_MIN) % 2**64 + numeric.INT64_MIN)
 
 
@@ -255,21 +255,21 @@ def _log(argument: Any, base: Any) -> Any:
     if type(base) not in RANKS:
         raise MongoError(28757, f"$log's base must be numeric, not {type_name(base)}")
     if type(argument) is Decimal128 or type(base) is Decimal128:
-        number, root = numeric.to_decimal(argument), numeric.to_decimal(base)
-        if _positive(number) and _positive(root) and root != 1:
-            return numeric.decimal128(decimal_quad.logarithm(number, root))
-    value, root_value = numeric.to_double(argument), numeric.to_double(base)
+        number, decimal_base = numeric.to_decimal(argument), numeric.to_decimal(base)
+        if _positive(number) and _positive(decimal_base) and decimal_base != 1:
+            return numeric.decimal128(decimal_quad.logarithm(number, decimal_base))
+    value, double_base = numeric.to_double(argument), numeric.to_double(base)
     if value <= 0:
         raise MongoError(
-            28758, f"$log's argument must be a positive number, but is {shown_double(value)}"
+            28758, f"$log's argument must be a positive number, but is {format_double(value)}"
         )
-    if root_value <= 0 or root_value == 1:
+    if double_base <= 0 or double_base == 1:
         raise MongoError(
             28759,
             "$log's base must be a positive number not equal to 1, but is "
-            f"{shown_double(root_value)}",
+            f"{format_double(double_base)}",
         )
-    return _double_quotient(math.log(value), math.log(root_value))
+    return _double_quotient(math.log(value), math.log(double_base))
 
 
 def _double_quotient(left: float, right: float) -> float:
@@ -291,7 +291,7 @@ def _pow(base: Any, exponent: Any) -> Any:
     if base == 0 and exponent < 0:
         raise _zero_to_negative()
     if widest != numeric.DOUBLE:
-        found = _pow_whole(int(base), int(exponent))
+        found = _pow_integer(int(base), int(exponent))
         if found is not None:
             return numeric.whole(found, widest)
     return pow_double(float(base), float(exponent))
@@ -301,8 +301,8 @@ def _zero_to_negative() -> MongoError:
     return MongoError(28764, "$pow cannot take a base of 0 and a negative exponent")
 
 
-def _pow_whole(base: int, exponent: int) -> int | None:
-    """Return an exact power of two longs if it is one that fits, else None."""
+def _pow_integer(base: int, exponent: int) -> int | None:
+    """Return an exact integer power, or None if the result is not an integer that fits a long."""
     if base in {-1, 0, 1}:
         return base ** (exponent % 2 if base == -1 else min(exponent, 1)) if base != 1 else 1
     if not 0 <= exponent <= 63:
@@ -312,7 +312,7 @@ def _pow_whole(base: int, exponent: int) -> int | None:
 
 
 def pow_double(base: float, exponent: float) -> float:
-    """Raise a double to a power as C's `pow` does: infinities and NaN, never an exception."""
+    """Compute a power like C's `pow`, which returns infinity or NaN instead of raising."""
     try:
         return math.pow(base, exponent)
     except OverflowError:
@@ -331,7 +331,7 @@ def _pow_decimal(base: decimal.Decimal, exponent: decimal.Decimal) -> Decimal128
     return Decimal128("0E-6176") if not found else numeric.decimal128(decimal_quad.padded(found))
 
 
-# Operators of one number.
+# Unary numeric operators.
 
 
 def _abs(value: Any) -> Any:
@@ -345,8 +345,8 @@ def _abs(value: Any) -> Any:
     return numeric.whole(abs(int(value)), numeric.rank(value))
 
 
-def _to_whole(rounding: str, of_double: Callable[[float], int]) -> Callable[[Any], Any]:
-    """Return the function that rounds one way; a decimal of too many digits becomes NaN."""
+def _to_integral(rounding: str, of_double: Callable[[float], int]) -> Callable[[Any], Any]:
+    """Build a function that rounds to an integer. A decimal with too many digits becomes NaN."""
 
     def apply(value: Any) -> Any:
         kind = type(value)
@@ -365,7 +365,7 @@ def _to_whole(rounding: str, of_double: Callable[[float], int]) -> Callable[[Any
 
 def _exp(value: Any) -> Any:
     if type(value) is Decimal128:
-        return numeric.decimal128(decimal_quad.wide("exp", numeric.decimal_of(value)))
+        return numeric.decimal128(decimal_quad.exp_or_log("exp", numeric.decimal_of(value)))
     try:
         return math.exp(value)
     except OverflowError:
@@ -385,11 +385,11 @@ def _logarithm(name: str, code: int, of_double: Callable[[float], float]) -> Cal
         if type(value) is Decimal128:
             number = numeric.decimal_of(value)
             if _positive(number):
-                return numeric.decimal128(decimal_quad.wide(name[1:], number))
+                return numeric.decimal128(decimal_quad.exp_or_log(name[1:], number))
         double = numeric.to_double(value)
         if double <= 0:
             raise MongoError(
-                code, f"{name}'s argument must be a positive number, but is {shown_double(double)}"
+                code, f"{name}'s argument must be a positive number, but is {format_double(double)}"
             )
         return of_double(double)
 
@@ -414,7 +414,7 @@ def _rounding(name: str, round_double: Callable[[float, int], float], mode: str)
     def compile_rounding(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_args(spec, ctx, name, 1, 2)
         number = operands[0].evaluate
-        place = operands[1].evaluate if len(operands) == 2 else None
+        read_precision = operands[1].evaluate if len(operands) == 2 else None
 
         def evaluate(doc: Any, env: Env) -> Any:
             value = number(doc, env)
@@ -425,28 +425,28 @@ def _rounding(name: str, round_double: Callable[[float, int], float], mode: str)
                     51081, f"{name} only supports numeric types, not {type_name(value)}"
                 )
             digits = 0
-            if place is not None:
-                given = place(doc, env)
-                if is_nullish(given):
+            if read_precision is not None:
+                precision = read_precision(doc, env)
+                if is_nullish(precision):
                     return None
-                digits = _place(name, given)
+                digits = _precision(name, precision)
             if type(value) is float:
                 return round_double(value, digits)
             if type(value) is Decimal128:
                 return _round_decimal(value, digits, mode)
-            return value if digits >= 0 else _round_whole(name, value, digits, mode)
+            return value if digits >= 0 else _round_integer(name, value, digits, mode)
 
         return derive(evaluate, operands)
 
     return Operator(compile_rounding)
 
 
-def _place(name: str, given: Any) -> int:
-    if type(given) not in RANKS:
-        raise MongoError(16004, f"can't convert from BSON type {type_name(given)} to long")
-    if type(given) is float:
-        numeric.coerce_to_long(given)
-    digits = numeric.as_int32(given)
+def _precision(name: str, precision: Any) -> int:
+    if type(precision) not in RANKS:
+        raise MongoError(16004, f"can't convert from BSON type {type_name(precision)} to long")
+    if type(precision) is float:
+        numeric.coerce_to_long(precision)
+    digits = numeric.as_int32(precision)
     if digits is None:
         raise MongoError(51082, f"precision argument to  {name} must be a integral value")
     if not -20 <= digits <= 100:
@@ -457,7 +457,7 @@ def _place(name: str, given: Any) -> int:
 
 
 def _round_decimal(value: Decimal128, digits: int, mode: str) -> Decimal128:
-    """Round a decimal; one that has no room for so many digits gets as many as it has."""
+    """Round a decimal to `digits` places, or to as many as its 34-digit precision allows."""
     number = numeric.decimal_of(value)
     if not number.is_finite():
         return value
@@ -469,7 +469,7 @@ def _round_decimal(value: Decimal128, digits: int, mode: str) -> Decimal128:
     return numeric.decimal128(rounded)
 
 
-def _round_whole(name: str, value: int, digits: int, mode: str) -> int:
+def _round_integer(name: str, value: int, digits: int, mode: str) -> int:
     rounded = int(decimal.Decimal(int(value)).quantize(decimal.Decimal((0, (1,), -digits)), mode))
     if not numeric.fits_long(rounded):
         raise MongoError(
@@ -498,10 +498,10 @@ def _round_double(value: float, digits: int) -> float:
 OPERATORS: Final[dict[str, Operator]] = {
     "$abs": numeric_unary("$abs", _abs),
     "$add": Operator(_compile_add),
-    "$ceil": numeric_unary("$ceil", _to_whole(decimal.ROUND_CEILING, math.ceil)),
+    "$ceil": numeric_unary("$ceil", _to_integral(decimal.ROUND_CEILING, math.ceil)),
     "$divide": binary("$divide", _divide),
     "$exp": numeric_unary("$exp", _exp),
-    "$floor": numeric_unary("$floor", _to_whole(decimal.ROUND_FLOOR, math.floor)),
+    "$floor": numeric_unary("$floor", _to_integral(decimal.ROUND_FLOOR, math.floor)),
     "$ln": numeric_unary("$ln", _logarithm("$ln", 28766, math.log)),
     "$log": binary("$log", _log),
     "$log10": numeric_unary("$log10", _logarithm("$log10", 28761, math.log10)),

@@ -1,4 +1,4 @@
-"""Expressions evaluated for each element of an array: `$map`, `$filter`, `$reduce`, `$zip`."""
+"""Operators that iterate over arrays: `$map`, `$filter`, `$reduce` and `$zip`."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     check_user_variable,
     compile_expression,
     constant,
     derive,
     is_nullish,
-    looping,
+    mark_slow,
     truthy,
 )
 from psdb_query.numeric import as_int32
 from psdb_query.sizes import check_expanded
-from psdb_query.steps import check_weight, paced, weight
+from psdb_query.steps import check_weight, counted, weight
 
-_Each = Callable[[Any, Env, Any], Any]
-"""`(document, private copy of the environment, element) -> value` of a loop's body."""
+_LoopBody = Callable[[Any, Env, Any], Any]
+"""A loop body: `(document, private copy of the environment, element) -> value`."""
 
 
-def _compile_each(spec: Any, ctx: CompileContext, name: str) -> tuple[Expr, _Each]:
-    """Compile a loop's body over the variable `name`; `CURRENT` makes the element the document.
+def _compile_loop_body(spec: Any, ctx: CompileContext, name: str) -> tuple[Expr, _LoopBody]:
+    """Compile a loop body with the variable `name`. `CURRENT` makes each element the document.
 
-    The expression that comes back tells what the body reads outside of the loop.
+    The returned `Expr` records the body's dependencies, excluding the loop variable.
     """
     if name == "CURRENT":
         body = compile_expression(spec, ctx.rebinding_current())
@@ -50,11 +50,11 @@ def _compile_each(spec: Any, ctx: CompileContext, name: str) -> tuple[Expr, _Eac
         scope[name] = element
         return result(doc, scope)
 
-    return _without(body, name), each
+    return _without_variables(body, name), each
 
 
-def _without(body: Expr, *names: str) -> Expr:
-    """Return the expression with the loop's own variables taken from what it reads."""
+def _without_variables(body: Expr, *names: str) -> Expr:
+    """Return the expression with the loop's own variables removed from its dependencies."""
     return Expr(
         body.evaluate,
         is_constant=body.is_constant,
@@ -71,12 +71,12 @@ def _loop_name(operands: dict[str, Any]) -> str:
     return name
 
 
-_HEAVY: Final = frozenset((bytes, dict, list, str))
+_VARIABLE_SIZE_TYPES: Final = frozenset((bytes, dict, list, str))
 
 
 # $map
 
-_MAP: Final = Named(
+_MAP: Final = NamedOperands(
     "$map",
     ("input", "in"),
     ("as",),
@@ -92,7 +92,7 @@ _MAP: Final = Named(
 def _compile_map(spec: Any, ctx: CompileContext) -> Expr:
     operands = _MAP.check(spec)
     source = compile_expression(operands["input"], ctx)
-    body, each = _compile_each(operands["in"], ctx, _loop_name(operands))
+    body, each = _compile_loop_body(operands["in"], ctx, _loop_name(operands))
     read = source.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
@@ -103,21 +103,21 @@ def _compile_map(spec: Any, ctx: CompileContext) -> Expr:
             raise MongoError(16883, f"input to $map must be an array not {type_name(array)}")
         scope = dict(env)
         values: list[Any] = []
-        held = len(array)
-        for element in paced(array):
+        size = len(array)
+        for element in counted(array):
             value = each(doc, scope, element)
             values.append(None if value is MISSING else value)
-            if value.__class__ in _HEAVY:
-                held += weight(value)
-                check_weight(held, "$map")
+            if value.__class__ in _VARIABLE_SIZE_TYPES:
+                size += weight(value)
+                check_weight(size, "$map")
         return values
 
-    return looping(derive(evaluate, (source, body)), ctx)
+    return mark_slow(derive(evaluate, (source, body)), ctx)
 
 
 # $filter
 
-_FILTER: Final = Named(
+_FILTER: Final = NamedOperands(
     "$filter",
     ("input", "cond"),
     ("as", "limit"),
@@ -133,7 +133,7 @@ _FILTER: Final = Named(
 def _compile_filter(spec: Any, ctx: CompileContext) -> Expr:
     operands = _FILTER.check(spec)
     source = compile_expression(operands["input"], ctx)
-    body, each = _compile_each(operands["cond"], ctx, _loop_name(operands))
+    body, each = _compile_loop_body(operands["cond"], ctx, _loop_name(operands))
     limit = compile_expression(operands.get("limit"), ctx)
     read, read_limit = source.evaluate, limit.evaluate
 
@@ -143,19 +143,19 @@ def _compile_filter(spec: Any, ctx: CompileContext) -> Expr:
             return None
         if type(array) is not list:
             raise MongoError(28651, f"input to $filter must be an array not {type_name(array)}")
-        most = _filter_limit(read_limit(doc, env))
+        max_count = _filter_limit(read_limit(doc, env))
         scope = dict(env)
-        if most is None:
-            return [element for element in paced(array) if truthy(each(doc, scope, element))]
+        if max_count is None:
+            return [element for element in counted(array) if truthy(each(doc, scope, element))]
         kept: list[Any] = []
-        for element in paced(array):
+        for element in counted(array):
             if truthy(each(doc, scope, element)):
                 kept.append(element)
-                if len(kept) == most:
+                if len(kept) == max_count:
                     break
         return kept
 
-    return looping(derive(evaluate, (source, limit, body)), ctx)
+    return mark_slow(derive(evaluate, (source, limit, body)), ctx)
 
 
 def _filter_limit(value: Any) -> int | None:
@@ -174,7 +174,7 @@ def _filter_limit(value: Any) -> int | None:
 
 # $reduce
 
-_REDUCE: Final = Named(
+_REDUCE: Final = NamedOperands(
     "$reduce",
     ("input", "initialValue", "in"),
     not_object=(40075, "{name} requires an object as an argument, found: {type}"),
@@ -187,8 +187,8 @@ _REDUCE: Final = Named(
 )
 
 
-_SHARING_STEPS: Final = 16
-"""Fewer steps cannot make a small value too large by doubling it."""
+_SIZE_CHECK_MIN_STEPS: Final = 16
+"""Fewer iterations cannot double a small value beyond the size limit."""
 
 
 def _compile_reduce(spec: Any, ctx: CompileContext) -> Expr:
@@ -209,20 +209,22 @@ def _compile_reduce(spec: Any, ctx: CompileContext) -> Expr:
             )
         scope = dict(env)
         value = start(doc, env)
-        for element in paced(array):
+        for element in counted(array):
             scope["this"] = element
             scope["value"] = value
             value = step(doc, scope)
-        if len(array) > _SHARING_STEPS and type(value) in (dict, list):
+        if len(array) > _SIZE_CHECK_MIN_STEPS and type(value) in (dict, list):
             check_expanded(value, "$reduce")
         return value
 
-    return looping(derive(evaluate, (source, initial, _without(body, "this", "value"))), ctx)
+    return mark_slow(
+        derive(evaluate, (source, initial, _without_variables(body, "this", "value"))), ctx
+    )
 
 
 # $zip
 
-_ZIP: Final = Named(
+_ZIP: Final = NamedOperands(
     "$zip",
     (),
     ("inputs", "defaults", "useLongestLength"),
@@ -273,12 +275,12 @@ def _compile_zip(spec: Any, ctx: CompileContext) -> Expr:
             arrays.append(array)
         if not longest:
             return [list(row) for row in zip(*arrays, strict=False)]
-        blanks = [fill(doc, env) for fill in fills]
+        padding = [fill(doc, env) for fill in fills]
         return [
             [
-                array[index] if index < len(array) else blank
-                for array, blank in zip(arrays, blanks, strict=True)
-                if index < len(array) or blank is not MISSING
+                array[index] if index < len(array) else default
+                for array, default in zip(arrays, padding, strict=True)
+                if index < len(array) or default is not MISSING
             ]
             for index in range(max(map(len, arrays)))
         ]

@@ -1,4 +1,4 @@
-"""Arrays by value: `$in`, `$indexOfArray`, `$sortArray`, `$firstN`, `$lastN`, `$maxN`, `$minN`."""
+"""Operators that search, sort or select from arrays: `$in`, `$sortArray`, `$maxN` and others."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Any, Final
 from psdb_base import order, paths
 from psdb_base.errors import MongoError
 from psdb_base.values import MISSING
-from psdb_query.accumulators.counted import check_n
+from psdb_query.accumulators.n_argument import check_n
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_args,
     compile_expression,
@@ -24,7 +24,7 @@ from psdb_query.expressions.core import (
     is_nullish,
 )
 from psdb_query.numeric import as_int32, is_number
-from psdb_query.steps import ordered, watched
+from psdb_query.steps import counted_if_long, sorted_counted
 
 # $in
 
@@ -36,13 +36,13 @@ def _compile_in(spec: Any, ctx: CompileContext) -> Expr:
     collation = ctx.collation
     key = partial(order.key, collation=collation)
     if haystack.is_constant:
-        known = frozenset(map(key, _haystack(haystack.value)))
-        return derive(lambda doc, env: key(read_needle(doc, env)) in known, operands)
+        haystack_keys = frozenset(map(key, _haystack(haystack.value)))
+        return derive(lambda doc, env: key(read_needle(doc, env)) in haystack_keys, operands)
 
     def evaluate(doc: Any, env: Env) -> bool:
         value = read_needle(doc, env)
         array = _haystack(read_haystack(doc, env))
-        return any(order.equal(value, element, collation) for element in watched(array))
+        return any(order.equal(value, element, collation) for element in counted_if_long(array))
 
     return derive(evaluate, operands)
 
@@ -61,8 +61,8 @@ def _haystack(array: Any) -> list[Any]:
 def _compile_index_of(spec: Any, ctx: CompileContext) -> Expr:
     operands = compile_args(spec, ctx, "$indexOfArray", 2, 4)
     first = operands[0]
-    if first.is_constant and not all(one.is_constant for one in operands):
-        _check_searched(first.value)
+    if first.is_constant and not all(operand.is_constant for operand in operands):
+        _check_constant_array(first.value)
     read_array, read_value = first.evaluate, operands[1].evaluate
     bounds = [
         (operand.evaluate, which)
@@ -91,7 +91,7 @@ def _compile_index_of(spec: Any, ctx: CompileContext) -> Expr:
     return derive(evaluate, operands)
 
 
-def _check_searched(array: Any) -> None:
+def _check_constant_array(array: Any) -> None:
     if type(array) is not list and not is_nullish(array):
         raise MongoError(
             50809,
@@ -118,7 +118,7 @@ def _index_bound(value: Any, which: str) -> int:
 
 # $sortArray
 
-_SORT: Final = Named(
+_SORT: Final = NamedOperands(
     "$sortArray",
     ("input", "sortBy"),
     not_object=(2942500, "{name} requires an object as an argument, found: {type}"),
@@ -170,7 +170,7 @@ def _sort_function(sort_by: Any, ctx: CompileContext) -> _Sort:
     direction = _direction(sort_by)
     if direction is None:
         raise MongoError(2942506, "The $sort element value must be either 1 or -1")
-    return lambda array: ordered(array, key, descending=direction < 0)
+    return lambda array: sorted_counted(array, key, descending=direction < 0)
 
 
 _BAD_PATTERN: Final = 2942505
@@ -208,14 +208,14 @@ def _sort_by_fields(pattern: dict[str, Any], ctx: CompileContext) -> _Sort:
             keys.append(part if direction > 0 else order.descending(part))
         return b"".join(keys)
 
-    return lambda array: ordered(array, key)
+    return lambda array: sorted_counted(array, key)
 
 
 # $firstN, $lastN, $maxN, $minN
 
 
-def _n_fields(name: str, code: int) -> Named:
-    return Named(
+def _n_fields(name: str, code: int) -> NamedOperands:
+    return NamedOperands(
         name,
         ("n", "input"),
         not_object=(code, "specification must be an object; found {name}: {value}"),
@@ -252,7 +252,7 @@ def _n_operator(name: str, not_object: int, choose: _Choose) -> Operator:
 def _extremes(array: list[Any], count: int, ctx: CompileContext, *, greatest: bool) -> list[Any]:
     values = [element for element in array if not is_nullish(element)]
     key = partial(order.key, collation=ctx.collation)
-    return ordered(values, key, descending=greatest)[:count]
+    return sorted_counted(values, key, descending=greatest)[:count]
 
 
 OPERATORS: Final[dict[str, Operator]] = {

@@ -1,4 +1,4 @@
-"""Arrays by position: elements, parts, concatenation, ranges, sizes."""
+"""Positional array operators: element access, slices, concatenation, ranges and sizes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, Env
-from psdb_query.describe import shown_double, type_name, value_text
+from psdb_query.describe import format_double, type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
     Operator,
@@ -15,7 +15,7 @@ from psdb_query.expressions.core import (
     compile_args,
     derive,
     is_nullish,
-    looping,
+    mark_slow,
     unary,
 )
 from psdb_query.numeric import as_int32, is_number, to_double
@@ -44,7 +44,7 @@ def _element_at(array: Any, index: Any) -> Any:
         raise MongoError(
             28691,
             "$arrayElemAt's second argument must be representable as a 32-bit integer: "
-            f"{shown_double(to_double(index))}",
+            f"{format_double(to_double(index))}",
         )
     return array[position] if -len(array) <= position < len(array) else MISSING
 
@@ -135,17 +135,18 @@ def _compile_slice(spec: Any, ctx: CompileContext) -> Expr:
     return derive(evaluate, operands)
 
 
-def _slice_number(value: Any, which: str, code: int, demand: str) -> int:
+def _slice_number(value: Any, which: str, code: int, requirement: str) -> int:
     if not is_number(value):
         raise MongoError(
-            code, f"{which} argument to $slice must {demand}, but is of type: {type_name(value)}"
+            code,
+            f"{which} argument to $slice must {requirement}, but is of type: {type_name(value)}",
         )
     number = as_int32(value)
     if number is None:
         raise MongoError(
             code + 1,
             f"{which} argument to $slice can't be represented as a 32-bit integer: "
-            f"{shown_double(to_double(value))}",
+            f"{format_double(to_double(value))}",
         )
     return number
 
@@ -175,13 +176,13 @@ def _compile_range(spec: Any, ctx: CompileContext) -> Expr:
         spend(len(numbers))
         return list(numbers)
 
-    return looping(derive(evaluate, operands), ctx)
+    return mark_slow(derive(evaluate, operands), ctx)
 
 
 def _range_number(value: Any, which: str, code: int) -> int:
     article = "an" if which == "ending" else "a"
     if not is_number(value):
-        gap = "" if which == "step" else " "  # as in MongoDB's messages
+        gap = "" if which == "step" else " "  # MongoDB's message for `step` lacks the space
         raise MongoError(
             code,
             f"$range requires a numeric {which} value, found value of type:{gap}{type_name(value)}",

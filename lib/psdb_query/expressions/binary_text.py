@@ -1,4 +1,4 @@
-"""Binary data and text in the formats of `$convert`: base64, base64url, hex, utf8, uuid, auto."""
+"""Conversion of binData to and from strings for `$convert`: base64, hex, UTF-8 and UUID."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ _UUID: Final = re.compile(
     r"[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{12}\Z"
 )
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?\Z")
-_NO_HEX: Final = re.compile(rb"[^0-9a-fA-F]")
+_NON_HEX_DIGIT: Final = re.compile(rb"[^0-9a-fA-F]")
 
 
 class BinarySyntaxError(ValueError):
-    """Why a text or binary cannot be converted, in MongoDB's words."""
+    """A failed conversion between a string and binData, with MongoDB's message."""
 
 
 def subtype_of(value: Any) -> int:
-    """Subtype of a binData value; plain bytes have 0."""
+    """Return the subtype of a binData value, which is 0 for plain `bytes`."""
     return value.subtype if type(value) is Binary else 0
 
 
 def make_binary(data: bytes, subtype: int) -> Any:
-    """Return the binData value: plain bytes for subtype 0."""
+    """Return a binData value, using plain `bytes` for subtype 0."""
     return Binary(data, subtype) if subtype else data
 
 
 def read_binary(text: str, form: str, subtype: int) -> Any:
-    """Decode a text; raises BinarySyntaxError."""
+    """Decode a string to binData. Raises BinarySyntaxError if it is invalid."""
     if (form == "uuid") != (subtype == UUID_SUBTYPE):
         raise BinarySyntaxError("Only the 'uuid' format is allowed with the UUID subtype")
     if form == "auto":
@@ -52,8 +52,8 @@ def _decode(text: str, form: str) -> bytes:
         return _decode_base64(text, len(data) % 4 == 0)
     if form == "base64url":
         padded = text + "=" * (-len(data) % 4)
-        common = padded.translate({43: "!", 47: "!", 45: "+", 95: "/"})
-        return _decode_base64(common, len(data) % 4 != 1)
+        standard = padded.translate({43: "!", 47: "!", 45: "+", 95: "/"})
+        return _decode_base64(standard, len(data) % 4 != 1)
     if form == "hex":
         return _decode_hex(data)
     if form == "uuid":
@@ -63,8 +63,8 @@ def _decode(text: str, form: str) -> bytes:
     return data
 
 
-def _decode_base64(text: str, fits: bool) -> bytes:
-    if not fits:
+def _decode_base64(text: str, has_valid_length: bool) -> bytes:
+    if not has_valid_length:
         raise BinarySyntaxError("invalid base64")
     if _BASE64.match(text) is None:
         raise BinarySyntaxError("Invalid base64 character")
@@ -74,13 +74,13 @@ def _decode_base64(text: str, fits: bool) -> bytes:
 def _decode_hex(data: bytes) -> bytes:
     if len(data) % 2:
         raise BinarySyntaxError("Hex blob with odd digit count")
-    if wrong := _NO_HEX.search(data):
-        raise BinarySyntaxError(f"The character \\x{wrong[0][0]:02x} failed to parse from hex.")
+    if invalid := _NON_HEX_DIGIT.search(data):
+        raise BinarySyntaxError(f"The character \\x{invalid[0][0]:02x} failed to parse from hex.")
     return binascii.unhexlify(data)
 
 
 def write_binary(value: Any, form: str) -> str:
-    """Encode binary data as text; raises BinarySyntaxError."""
+    """Encode binData as a string. Raises BinarySyntaxError if the format does not fit."""
     data = raw_bytes(value)
     is_uuid = subtype_of(value) == UUID_SUBTYPE
     if form == "auto":

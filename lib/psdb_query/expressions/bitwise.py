@@ -14,12 +14,12 @@ from psdb_query.expressions.arithmetic import numeric_unary
 from psdb_query.expressions.core import Expr, Operator, commutative, derive, is_nullish
 
 
-def _is_whole(value: Any) -> bool:
+def _is_integer(value: Any) -> bool:
     return numeric.RANKS.get(type(value), numeric.DOUBLE) <= numeric.LONG
 
 
 def _fold(name: str, combine: Callable[[int, int], int], start: int) -> Operator:
-    """Return the operator over any number of operands; `start` is the result for none."""
+    """Build a variadic bitwise operator. `start` is its result for zero operands."""
 
     def build(operands: list[Expr], _ctx: CompileContext) -> Expr:
         evaluates = [operand.evaluate for operand in operands]
@@ -30,7 +30,7 @@ def _fold(name: str, combine: Callable[[int, int], int], start: int) -> Operator
                 value = operand(doc, env)
                 if is_nullish(value):
                     return None
-                if not _is_whole(value):
+                if not _is_integer(value):
                     raise MongoError(
                         Code.TYPE_MISMATCH, f"{name} only supports int and long operands."
                     )
@@ -44,7 +44,7 @@ def _fold(name: str, combine: Callable[[int, int], int], start: int) -> Operator
 
 
 def _bit_not(value: Any) -> Any:
-    if not _is_whole(value):
+    if not _is_integer(value):
         raise MongoError(
             Code.TYPE_MISMATCH, f"$bitNot only supports int and long, not: {type_name(value)}."
         )

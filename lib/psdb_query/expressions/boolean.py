@@ -1,4 +1,4 @@
-"""`$and`, `$or` and `$not`: operands are coerced to booleans, and evaluated only if needed."""
+"""`$and`, `$or` and `$not`, with boolean coercion and short-circuit evaluation."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from psdb_query.expressions.core import (
 )
 
 
-def _until(name: str, *, decisive: bool) -> Operator:
-    """Return the operator that is `decisive` as soon as an operand is, else the opposite.
+def _short_circuit(name: str, *, decisive: bool) -> Operator:
+    """Build an operator that returns `decisive` if any operand does, and otherwise the opposite.
 
-    A constant that decides does so before any other operand is evaluated, wherever it stands.
+    A decisive constant in any position determines the result without evaluating other operands.
     """
 
-    def compile_until(spec: Any, ctx: CompileContext) -> Expr:
+    def compile_operator(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_args(spec, ctx, name)
-        if any(one.is_constant and truthy(one.value) is decisive for one in operands):
+        if any(operand.is_constant and truthy(operand.value) is decisive for operand in operands):
             return constant(decisive)
         evaluates = [operand.evaluate for operand in operands]
 
@@ -40,11 +40,11 @@ def _until(name: str, *, decisive: bool) -> Operator:
         return derive(evaluate, operands)
 
     opposite = not decisive
-    return Operator(compile_until)
+    return Operator(compile_operator)
 
 
 OPERATORS: Final[dict[str, Operator]] = {
-    "$and": _until("$and", decisive=False),
+    "$and": _short_circuit("$and", decisive=False),
     "$not": unary("$not", lambda value: not truthy(value)),
-    "$or": _until("$or", decisive=True),
+    "$or": _short_circuit("$or", decisive=True),
 }

@@ -1,7 +1,8 @@
-"""Comparison operators over the total order of BSON, of all types.
+"""Comparison operators, which use the total order of BSON values across all types.
 
-Both operands are always evaluated. Two ints or two strings are compared directly: Python's
-order of strings is that of their UTF-8 bytes. All else goes through `psdb_base.order`.
+Both operands are always evaluated. Two integers or two strings take a fast path that compares them
+directly, since Python orders strings as their UTF-8 bytes. All other values go through
+`psdb_base.order`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from psdb_query.expressions.core import Expr, Operator, compile_args, derive
 
 Test = Callable[[Any, Any], bool]
 
-_WHOLE: Final = frozenset((int, Int64))
+_INTEGER_TYPES: Final = frozenset((int, Int64))
 
 
 def _compile_test(name: str, test: Test, spec: Any, ctx: CompileContext) -> Expr:
@@ -32,11 +33,11 @@ def _compile_test(name: str, test: Test, spec: Any, ctx: CompileContext) -> Expr
 
 
 def _is_direct(value: Any, ctx: CompileContext) -> bool:
-    return type(value) in _WHOLE or (type(value) is str and ctx.collation is None)
+    return type(value) in _INTEGER_TYPES or (type(value) is str and ctx.collation is None)
 
 
 def _field_with_constant(name: str, test: Test, value: Any, ctx: CompileContext) -> Evaluate:
-    """Compare a top-level field with an int or string: the shape that most filters have."""
+    """Compare a top-level field with a constant integer or string, the most common case."""
     collation = ctx.collation
     compare = order.compare
     kind = type(value)
@@ -53,7 +54,7 @@ def _field_with_constant(name: str, test: Test, value: Any, ctx: CompileContext)
 def _general(left: Evaluate, right: Evaluate, test: Test, ctx: CompileContext) -> Evaluate:
     collation = ctx.collation
     compare = order.compare
-    direct = _WHOLE if collation is not None else _WHOLE | {str}
+    direct = _INTEGER_TYPES if collation is not None else _INTEGER_TYPES | {str}
 
     def evaluate(doc: Any, env: Env) -> bool:
         first = left(doc, env)

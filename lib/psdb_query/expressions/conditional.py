@@ -1,7 +1,7 @@
-"""`$cond`, `$ifNull` and `$switch`: only the branch that is taken is evaluated.
+"""`$cond`, `$ifNull` and `$switch`, which evaluate only the selected branch.
 
-Constant conditions choose at compile time. Branches of `$cond` are folded even if dead, those
-of `$switch` behind a constant `true` are only checked for their form, as MongoDB does.
+Constant conditions are resolved at compile time. As in MongoDB, the dead branches of `$cond` are
+still constant-folded, while the branches of `$switch` after a constant `true` are only parsed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_args,
     compile_expression,
@@ -25,7 +25,7 @@ from psdb_query.expressions.core import (
     truthy,
 )
 
-_COND: Final = Named(
+_COND: Final = NamedOperands(
     "$cond",
     required=("if", "then", "else"),
     unknown=(17083, "Unrecognized parameter to {name}: {field}"),
@@ -35,14 +35,14 @@ _COND: Final = Named(
         "then": (17081, "Missing 'then' parameter to $cond"),
     },
 )
-_SWITCH: Final = Named(
+_SWITCH: Final = NamedOperands(
     "$switch",
     required=(),
     optional=("branches", "default"),
     not_object=(40060, "$switch requires an object as an argument, found: {type}"),
     unknown=(40067, "$switch found an unknown argument: {field}"),
 )
-_BRANCH: Final = Named(
+_BRANCH: Final = NamedOperands(
     "$switch",
     required=("case", "then"),
     not_object=(40062, "$switch expected each branch to be an object, found: {type}"),
@@ -78,10 +78,10 @@ def _compile_if_null(spec: Any, ctx: CompileContext) -> Expr:
     if count < 2:
         raise MongoError(1257300, f"$ifNull needs at least two arguments, had: {count}")
     operands = compile_args(spec, ctx, "$ifNull")
-    *tried, last = [operand.evaluate for operand in operands]
+    *alternatives, last = [operand.evaluate for operand in operands]
 
     def evaluate(doc: Any, env: Env) -> Any:
-        for operand in tried:
+        for operand in alternatives:
             value = operand(doc, env)
             if not is_nullish(value):
                 return value
@@ -124,7 +124,7 @@ def _compile_switch(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def _branches(specs: Any, ctx: CompileContext) -> tuple[list[tuple[Expr, Expr]], Expr | None]:
-    """Compile the branches that can be taken, and what is taken where none of them is, if known."""
+    """Return the reachable branches, and the result of the first constant true case, if any."""
     if type(specs) is not list:
         raise MongoError(
             40061, f"$switch expected an array for 'branches', found: {type_name(specs)}"
@@ -137,10 +137,10 @@ def _branches(specs: Any, ctx: CompileContext) -> tuple[list[tuple[Expr, Expr]],
     for spec in specs:
         branch = _BRANCH.check(spec)
         case = compile_expression(branch["case"], unfolded if decision else ctx)
-        known = case.is_constant and ctx.fold
-        dead = decision is not None or (known and not truthy(case.value))
+        is_resolved = case.is_constant and ctx.fold
+        dead = decision is not None or (is_resolved and not truthy(case.value))
         then = compile_expression(branch["then"], unfolded if dead else ctx)
-        if not dead and known:
+        if not dead and is_resolved:
             decision = then
         elif not dead:
             branches.append((case, then))

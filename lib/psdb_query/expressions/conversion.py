@@ -1,7 +1,7 @@
-"""Types and conversions: `$convert` and its short forms, `$type`, `$isNumber`.
+"""Type conversion and inspection: `$convert` and its shorthands, `$type` and `$isNumber`.
 
-A conversion is a row by target type of rows by source type; what is not there is unsupported.
-Errors of a conversion are ConversionFailure (241), which `onError` catches; it catches no other.
+Conversions are looked up by target type and then by source type; any other pair is unsupported. A
+failed conversion raises ConversionFailure (241), the only error that `onError` catches.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from psdb_query.expressions.binary_text import (
 )
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_named,
     constant,
@@ -83,7 +83,7 @@ TYPE_CODES: Final[dict[int, str]] = {
     19: "decimal",
     127: "maxKey",
 }
-"""BSON's type numbers and MongoDB's names of them."""
+"""MongoDB's type names by BSON type number."""
 _TYPE_NAMES: Final = frozenset(TYPE_CODES.values())
 _NO_HANDLER: Final = "in $convert with no onError value"
 _OBJECT_ID: Final = re.compile(r"[0-9a-fA-F]")
@@ -92,9 +92,10 @@ _LONG_BOUNDS: Final = (INT64_MIN, INT64_MAX)
 
 
 class Target(Struct, frozen=True):
-    """What to convert to: a type's name, and for binData its subtype and format.
+    """The target of a conversion: a type name and, for binData, a subtype and a format.
 
-    The subtype is checked only where a conversion needs it, the format where there is an input.
+    The subtype is validated only if the conversion needs it, and the format only if there is an
+    input.
     """
 
     type: str
@@ -117,28 +118,28 @@ def _overflow(text: str) -> MongoError:
 def convert(value: Any, target: Target) -> Any:
     """Convert a value that is not nullish.
 
-    Raises MongoError 241 ConversionFailure; 18537 for a date whose year has no four digits.
+    Raises ConversionFailure (241), or Location18537 for a date outside the years 0 to 9999.
     """
     if target.type == "bool":
         return truthy(value)
-    row = _CONVERSIONS.get(target.type, {}).get(type_name(value))
-    if row is None:
+    converter = _CONVERSIONS.get(target.type, {}).get(type_name(value))
+    if converter is None:
         raise _failure(
             f"Unsupported conversion from {type_name(value)} to {target.type} {_NO_HANDLER}"
         )
-    return row(value, target)
+    return converter(value, target)
 
 
 # Numbers
 
 
-def _refuse_hexadecimal(text: str) -> None:
-    if text.startswith("0x"):  # with a sign or a capital X it is a number for $toDouble
+def _reject_hexadecimal(text: str) -> None:
+    if text.startswith("0x"):  # with a sign or a capital X, $toDouble accepts it
         raise _failure(f"Illegal hexadecimal input {_NO_HANDLER}: {text}")
 
 
 def _parsed(text: str, read: Callable[[str], Any]) -> Any:
-    _refuse_hexadecimal(text)
+    _reject_hexadecimal(text)
     try:
         return read(text)
     except NumberSyntaxError as error:
@@ -146,25 +147,25 @@ def _parsed(text: str, read: Callable[[str], Any]) -> Any:
 
 
 def _truncated(value: Any, bounds: tuple[int, int]) -> int:
-    """Cut a double or decimal to an integer within the bounds."""
+    """Truncate a double or decimal to an integer within the bounds."""
     number: float | decimal.Decimal
     number = value.to_decimal() if type(value) is Decimal128 else value
     if number != number:
         raise _failure(f"Attempt to convert NaN value to integer type {_NO_HANDLER}")
     if abs(number) == math.inf:
         raise _failure(f"Attempt to convert infinity value to integer type {_NO_HANDLER}")
-    least, most = bounds
+    minimum, maximum = bounds
     if type(value) is Decimal128:
-        if not least - 1 < number < most + 1:
+        if not minimum - 1 < number < maximum + 1:
             raise _overflow(str(value))
-    elif not least <= number <= most or number == 2.0**63:
+    elif not minimum <= number <= maximum or number == 2.0**63:
         raise _overflow(f"{value:g}")
     return int(number)
 
 
 def _narrowed(value: int, bounds: tuple[int, int]) -> int:
-    least, most = bounds
-    if not least <= value <= most:
+    minimum, maximum = bounds
+    if not minimum <= value <= maximum:
         raise _overflow("")
     return int(value)
 
@@ -185,7 +186,7 @@ def _decimal_of_integer(value: Any, _target: Target) -> Decimal128:
     return Decimal128(str(int(value)))
 
 
-# Dates, identifiers, text, binary
+# Dates, ObjectIds, strings and binData
 
 
 def _date_of_number(value: Any, _target: Target) -> DatetimeMS:
@@ -200,14 +201,14 @@ def _date_of_text(value: Any, _target: Target) -> DatetimeMS:
 
 def _object_id_of_text(value: Any, _target: Target) -> ObjectId:
     size = len(value.encode("utf-8", "surrogatepass"))
-    complaint = f"Failed to parse objectId '{value}' {_NO_HANDLER}: "
+    prefix = f"Failed to parse objectId '{value}' {_NO_HANDLER}: "
     if size != 24:
         raise _failure(
-            f"{complaint}Invalid string length for parsing to OID, expected 24 but found {size}"
+            f"{prefix}Invalid string length for parsing to OID, expected 24 but found {size}"
         )
     for char in value:
         if _OBJECT_ID.match(char) is None:
-            raise _failure(f"{complaint}Invalid character found in hex string: '{char}'")
+            raise _failure(f"{prefix}Invalid character found in hex string: '{char}'")
     return ObjectId(value)
 
 
@@ -225,8 +226,8 @@ def _text_of_binary(value: Any, target: Target) -> str:
     try:
         return write_binary(value, form)
     except BinarySyntaxError as error:
-        shown = _shown(value)
-        raise _failure(f"Failed to convert '{shown}' to string {_NO_HANDLER}: {error}") from None
+        text = _binary_repr(value)
+        raise _failure(f"Failed to convert '{text}' to string {_NO_HANDLER}: {error}") from None
 
 
 def _required_format(source: str, target_type: str, target: Target) -> str:
@@ -247,12 +248,12 @@ def _binary_of_binary(value: Any, target: Target) -> Any:
 
 _BYTE_ORDERS: Final = {None: "<", "big": ">", "little": "<"}
 _LAYOUTS: Final = {"double": "fd", "int": "bhi", "long": "bhiq"}
-"""By type, the layouts (of `struct`) that it is read from; it is written in the last."""
+"""The `struct` formats from which each numeric type can be read. The last is used for writing."""
 
 
 def _binary_of_number(value: Any, target: Target) -> Any:
     subtype = _subtype_operand(target.subtype)
-    if subtype == UUID_SUBTYPE:  # drivers cannot read one that has not 16 bytes
+    if subtype == UUID_SUBTYPE:  # drivers cannot read a UUID that is not 16 bytes long
         raise _failure(f"Unsupported conversion from {type_name(value)} to binData {_NO_HANDLER}")
     layout = _BYTE_ORDERS[target.byte_order] + _LAYOUTS[type_name(value)][-1]
     return make_binary(struct.pack(layout, value), subtype)
@@ -265,16 +266,16 @@ def _number_of_binary(value: Any, target: Target) -> Any:
         if layout.size == len(data):
             return layout.unpack(data)[0]
     raise _failure(
-        f"Failed to convert '{_shown(value)}' to number in $convert because of invalid length: "
-        f"{len(data)}"
+        f"Failed to convert '{_binary_repr(value)}' to number in $convert because of invalid "
+        f"length: {len(data)}"
     )
 
 
-def _shown(binary: Any) -> str:
+def _binary_repr(binary: Any) -> str:
     return f'BinData({subtype_of(binary)}, "{raw_bytes(binary).hex().upper()}")'
 
 
-def _same(value: Any, _target: Target) -> Any:
+def _identity(value: Any, _target: Target) -> Any:
     return value
 
 
@@ -287,7 +288,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         "string": _binary_of_text,
     },
     "date": {
-        "date": _same,
+        "date": _identity,
         "decimal": _date_of_number,
         "double": _date_of_number,
         "long": _date_of_number,
@@ -298,7 +299,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
     "decimal": {
         "bool": lambda value, _target: Decimal128("1" if value else "0"),
         "date": _decimal_of_integer,
-        "decimal": _same,
+        "decimal": _identity,
         "double": _decimal_of_double,
         "int": _decimal_of_integer,
         "long": _decimal_of_integer,
@@ -309,7 +310,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         "bool": lambda value, _target: float(value),
         "date": lambda value, _target: float(int(value)),
         "decimal": _double_of_decimal,
-        "double": _same,
+        "double": _identity,
         "int": lambda value, _target: float(value),
         "long": lambda value, _target: float(value),
         "string": lambda value, _target: _parsed(value, read_double),
@@ -319,7 +320,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         "bool": lambda value, _target: int(value),
         "decimal": lambda value, _target: _truncated(value, _INT_BOUNDS),
         "double": lambda value, _target: _truncated(value, _INT_BOUNDS),
-        "int": _same,
+        "int": _identity,
         "long": lambda value, _target: _narrowed(value, _INT_BOUNDS),
         "string": lambda value, _target: _parsed(
             value, lambda text: read_integer(text, *_INT_BOUNDS)
@@ -337,7 +338,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
             value, lambda text: Int64(read_integer(text, *_LONG_BOUNDS))
         ),
     },
-    "objectId": {"objectId": _same, "string": _object_id_of_text},
+    "objectId": {"objectId": _identity, "string": _object_id_of_text},
     "string": {
         "binData": _text_of_binary,
         "bool": lambda value, _target: "true" if value else "false",
@@ -347,7 +348,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
         "int": lambda value, _target: str(value),
         "long": lambda value, _target: str(int(value)),
         "objectId": lambda value, _target: str(value),
-        "string": _same,
+        "string": _identity,
     },
 }
 """Converters by target and source type; everything converts to bool."""
@@ -355,7 +356,7 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
 
 # $convert
 
-_CONVERT: Final = Named(
+_CONVERT: Final = NamedOperands(
     "$convert",
     ("input", "to"),
     ("byteOrder", "format", "onError", "onNull"),
@@ -396,9 +397,10 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], Target | None]:
-    """Return what gives the target: None without a type, with a format that is not yet checked.
+    """Return a function that evaluates the target, without validating its format.
 
-    Constants are looked at once; if they are wrong, each document says so, and no document nothing.
+    Constant operands are parsed once. If they are invalid, the error is raised for each document,
+    so a query over no documents succeeds.
     """
     to_value, form_value = to.evaluate, form.evaluate
 
@@ -408,10 +410,10 @@ def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], Target | None]:
     if not (to.is_constant and form.is_constant):
         return read
     try:
-        known = _target_operand(to.value, form.value)
+        constant_target = _target_operand(to.value, form.value)
     except MongoError:
         return read
-    return lambda _doc, _env: known
+    return lambda _doc, _env: constant_target
 
 
 def _check_format(value: Any) -> None:
@@ -440,7 +442,7 @@ def _byte_order(value: Any) -> str | None:
 
 
 def _target_operand(to: Any, form: Any) -> Target | None:
-    """Return the target, None for a nullish `to`; other fields than its two are ignored."""
+    """Return the target, or None if `to` is nullish. Unknown fields of `to` are ignored."""
     if is_nullish(to):
         return None
     form = None if is_nullish(form) else form

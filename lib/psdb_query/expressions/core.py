@@ -1,15 +1,15 @@
-"""Compilation of aggregation expressions into closures.
+"""The expression compiler, which turns aggregation expressions into closures.
 
-`compile_expression` turns a specification into an `Expr` once; `Expr.evaluate(doc, env)` then
-runs without looking at the specification again. Rules that every family keeps:
+`compile_expression` converts a specification to an `Expr` once, and `Expr.evaluate(doc, env)` runs
+without consulting the specification again. All operators follow these rules:
 
-- A result that is not there is `MISSING`, never null; operators that give null say so.
-- Values are immutable by agreement: a result may share parts with the document or be a
-  constant that is handed out again and again. Whoever changes one copies it first.
-- A subtree of constants is evaluated at compile time (`Operator.folds`), in dead branches too,
-  so its errors surface before any document is read, as MongoDB's optimiser does it.
-- `paths` over-approximates what is read from the root document; `""` is the whole of it.
-- Operators come from `table` by name; a family is imported when first used.
+- An absent result is `MISSING`, never null, unless the operator is defined to return null.
+- Values are immutable by convention. A result may share structure with the document or be a reused
+  constant, so code must copy a value before modifying it.
+- Constant subtrees are folded at compile time (`Operator.folds`), even in dead branches. As with
+  MongoDB's optimizer, their errors are raised before any document is read.
+- `paths` is a superset of the paths read from the root document; `""` means the whole document.
+- Operators are looked up by name in `table`, and each family's module is imported on first use.
 """
 
 from __future__ import annotations
@@ -31,45 +31,43 @@ from psdb_query.expressions import table
 from psdb_query.sizes import check_expanded, checked_text, repeats
 
 T = TypeVar("T")
-NOTHING: Final[frozenset[str]] = frozenset()
-WHOLE: Final[frozenset[str]] = frozenset(("",))
+EMPTY: Final[frozenset[str]] = frozenset()
+WHOLE_DOCUMENT: Final[frozenset[str]] = frozenset(("",))
 FOLD_STEPS_MAX: Final = 100_000
-"""Steps of loops that evaluating a constant may take at compile time; longer ones run later."""
+"""The step budget for constant folding. Costlier expressions are evaluated at run time."""
 PATH_PARTS_MAX: Final = 200
-"""A longer field path is refused."""
+"""The maximum number of components in a field path."""
 _DOLLAR_NAMES: Final = frozenset(("$db", "$id", "$ref"))
-"""The names beginning with `$` that a path may hold: the parts of a DBRef."""
+"""The only `$` names allowed in a path: the fields of a DBRef."""
 
 
 class Expr(Struct, frozen=True):
     """A compiled expression.
 
     Args:
-        evaluate: `(current document, environment) -> value or MISSING`; raises MongoError.
-        is_constant: Gives `value` for every document and environment.
-        paths: Dotted paths read from the root document; `""` stands for the whole document.
-        value: The constant, if it is one.
+        evaluate: `(current document, environment) -> value or MISSING`. May raise MongoError.
+        is_constant: Whether the result is `value` for every document and environment.
+        paths: The dotted paths read from the root document; `""` means the whole document.
+        value: The constant value, if there is one.
         path: The dotted path, if the expression is a plain field path of the current document.
-        variables: Variables read from the environment and bound outside (`NOW`, user names).
-
+        variables: The free variables read from the environment (`NOW`, user variables).
     """
 
     evaluate: Evaluate
     is_constant: bool = False
-    paths: frozenset[str] = NOTHING
+    paths: frozenset[str] = EMPTY
     value: Any = MISSING
     path: str | None = None
-    variables: frozenset[str] = field(default=NOTHING)
+    variables: frozenset[str] = field(default=EMPTY)
 
 
 class Operator(Struct, frozen=True):
-    """A row of a family's table.
+    """An entry in an operator table.
 
     Args:
-        compile: `(argument, context) -> Expr`; sets `is_constant` if all operands are constants.
-        folds: May be evaluated at compile time when its operands are constants.
-        api_v1: Belongs to the Stable API, version 1.
-
+        compile: `(argument, context) -> Expr`. Sets `is_constant` if all operands are constant.
+        folds: Whether the operator may be constant-folded.
+        api_v1: Whether the operator is part of Stable API version 1.
     """
 
     compile: Callable[[Any, CompileContext], Expr]
@@ -78,10 +76,9 @@ class Operator(Struct, frozen=True):
 
 
 def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
-    """Compile any expression: field path, operator, object, array or constant.
+    """Compile any expression: a field path, operator, object, array or constant.
 
-    Raises MongoError with MongoDB's code when the expression is malformed, and any error that
-    a constant part of it gives when evaluated.
+    Raises MongoDB's error for a malformed expression, and any error from constant folding.
     """
     kind = type(spec)
     if kind is str:
@@ -100,17 +97,17 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def constant(value: Any) -> Expr:
-    """Return the expression that always gives `value` (which may be MISSING)."""
+    """Return an expression that always evaluates to `value`, which may be MISSING."""
     if type(value) is str:
         checked_text(value)
     return Expr(lambda _doc, _env: value, is_constant=True, value=value)
 
 
 def derive(evaluate: Evaluate, operands: Iterable[Expr]) -> Expr:
-    """Return an expression over `operands`: it reads what they read, is constant if they are."""
+    """Build an expression with the dependencies of its operands; constant if they all are."""
     is_constant = True
-    paths = NOTHING
-    variables = NOTHING
+    paths = EMPTY
+    variables = EMPTY
     for operand in operands:
         is_constant = is_constant and operand.is_constant
         paths |= operand.paths
@@ -118,8 +115,8 @@ def derive(evaluate: Evaluate, operands: Iterable[Expr]) -> Expr:
     return Expr(evaluate, is_constant=is_constant, paths=paths, variables=variables)
 
 
-def looping(expr: Expr, ctx: CompileContext) -> Expr:
-    """Mark an expression that may take long for one document."""
+def mark_slow(expr: Expr, ctx: CompileContext) -> Expr:
+    """Mark an expression as potentially slow, so that it can run off the event loop."""
     if ctx.javascript is not None and not expr.is_constant:
         ctx.javascript.used = True
     return replace(expr, variables=expr.variables | {SCRIPT})
@@ -141,9 +138,10 @@ def _operator_of(spec: dict[str, Any], ctx: CompileContext) -> tuple[Operator, A
 
 
 def find_operator(name: str) -> Operator:
-    """Return the row of an operator, importing its family.
+    """Look up an operator, importing its module if necessary.
 
-    Raises MongoError 168 for an unknown name and 238 for one that is known but not supported.
+    Raises InvalidPipelineOperator (168) for an unknown name, and NotImplemented (238) for a known
+    but unsupported one.
     """
     family = table.OPERATORS.get(name, "")
     if family == "":
@@ -169,7 +167,7 @@ def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:
                 result[name] = value
         return result
 
-    return _folded(derive(_checked(build, spec), operands.values()), ctx)
+    return _folded(derive(_with_size_check(build, spec), operands.values()), ctx)
 
 
 def _compile_array(spec: list[Any], ctx: CompileContext) -> Expr:
@@ -181,13 +179,14 @@ def _compile_array(spec: list[Any], ctx: CompileContext) -> Expr:
             None if (value := evaluate(doc, env)) is MISSING else value for evaluate in evaluates
         ]
 
-    return _folded(derive(_checked(build, spec), operands), ctx)
+    return _folded(derive(_with_size_check(build, spec), operands), ctx)
 
 
-def _checked(build: Evaluate, spec: Any) -> Evaluate:
-    """Refuse what became too large by being put into itself twice, again and again.
+def _with_size_check(build: Evaluate, spec: Any) -> Evaluate:
+    """Add a size check to a literal that embeds the same value more than once.
 
-    Such a value is small in memory, since its parts are shared, and boundless when written.
+    Repeated embedding doubles a value each time. Structural sharing keeps it small in memory, but
+    its encoded size is unbounded.
     """
     if not repeats(spec):
         return build
@@ -219,7 +218,7 @@ def _folded(expr: Expr, ctx: CompileContext, *, folds: bool = True) -> Expr:
 
 
 def check_field_name(name: str) -> None:
-    """Refuse what cannot be one component of a field path or a key of an object expression."""
+    """Validate one component of a field path, or a key of an object expression."""
     if not name:
         raise _bad_field_name(15998, "be empty strings.")
     if name.startswith("$") and name not in _DOLLAR_NAMES:
@@ -230,18 +229,19 @@ def check_field_name(name: str) -> None:
         raise _bad_field_name(16412, f"contain '.', given '{name}'.")
 
 
-def _bad_field_name(code: int, what: str) -> MongoError:
+def _bad_field_name(code: int, restriction: str) -> MongoError:
     return MongoError(
         code,
         "Consider using $getField or $setField for a field path with '.' or '$'. :: caused by :: "
-        f"FieldPath field names may not {what}",
+        f"FieldPath field names may not {restriction}",
     )
 
 
 def split_path(path: str) -> tuple[str, ...]:
-    """Split a dotted path (without `$`) into its checked components.
+    """Split a dotted path (without the leading `$`) into validated components.
 
-    Raises MongoError 40352 (empty), 40353 (trailing dot), 15998, 16410, 16411, 15 (too long).
+    Raises Location40352 if it is empty, Location40353 for a trailing dot, Overflow (15) if it is
+    too long, and the errors of `check_field_name`.
     """
     if not path:
         raise MongoError(40352, "FieldPath cannot be constructed with empty string")
@@ -256,22 +256,22 @@ def split_path(path: str) -> tuple[str, ...]:
 
 
 def too_long() -> MongoError:
-    """Return the error of a field path of too many parts."""
+    """Return the error for a field path with too many components."""
     return MongoError(Code.OVERFLOW, "FieldPath is too long")
 
 
 def compile_path(text: str, ctx: CompileContext) -> Expr:
     """Compile `"$a.b"` or `"$$variable.b"`.
 
-    Raises MongoError 16872 (a lone `$`), those of `split_path`, 9 (bad variable name) and 17276
-    (undefined variable).
+    Raises Location16872 for a lone `$`, FailedToParse (9) for an invalid variable name,
+    Location17276 for an undefined variable, and the errors of `split_path`.
     """
     if len(text) < 2:
         raise MongoError(16872, "'$' by itself is not a valid FieldPath")
     if text[1] == "$":
         return _compile_variable(text[2:], ctx)
     parts = split_path(text[1:])
-    if len(parts) == PATH_PARTS_MAX:  # `CURRENT` is a part as well
+    if len(parts) == PATH_PARTS_MAX:  # the implicit `CURRENT` counts as a component
         raise too_long()
     return _current_path(parts, ctx)
 
@@ -280,15 +280,15 @@ def _current_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
     path = ".".join(parts)
     if ctx.current_rebound:
         walk = walker(parts)
-        return Expr(lambda doc, _env: walk(doc), paths=NOTHING, path=path)
+        return Expr(lambda doc, _env: walk(doc), paths=EMPTY, path=path)
     return Expr(document_path(parts), paths=frozenset((path,)), path=path)
 
 
 def document_path(parts: tuple[str, ...]) -> Evaluate:
-    """Return the reader of a path whose first component is looked up in a document.
+    """Return an evaluator that reads a path from the current document.
 
-    Arrays on the way map: the result is the array of what their documents hold. A numeric
-    component is a field name and never an index.
+    The path maps over intermediate arrays, producing an array of the values in their documents. A
+    numeric component is always a field name, never an array index.
     """
     first = parts[0]
     if len(parts) == 1:
@@ -321,7 +321,7 @@ def walker(parts: Sequence[str]) -> Callable[[Any], Any]:
 
 
 def walk_path(value: Any, parts: tuple[str, ...], start: int) -> Any:
-    """Follow `parts[start:]` from `value`; MISSING where the path leaves the documents."""
+    """Follow `parts[start:]` from `value`. Return MISSING if the path does not exist."""
     count = len(parts)
     while start < count:
         kind = type(value)
@@ -356,12 +356,12 @@ def _compile_variable(text: str, ctx: CompileContext) -> Expr:
 
 
 def _whole_current(ctx: CompileContext) -> Expr:
-    paths = NOTHING if ctx.current_rebound else WHOLE
+    paths = EMPTY if ctx.current_rebound else WHOLE_DOCUMENT
     return Expr(lambda doc, _env: doc, paths=paths)
 
 
 def _root_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
-    paths = frozenset((".".join(parts),)) if parts else WHOLE
+    paths = frozenset((".".join(parts),)) if parts else WHOLE_DOCUMENT
     if not ctx.current_rebound:
         return _current_path(parts, ctx) if parts else _whole_current(ctx)
     walk = walker(parts)
@@ -388,12 +388,12 @@ def _system_variable(name: str, parts: tuple[str, ...]) -> Expr:
 
 
 def check_readable_name(name: str) -> None:
-    """Refuse what cannot be a variable's name where one is read (9 FailedToParse)."""
+    """Raise FailedToParse (9) if a referenced variable name is invalid."""
     _check_name(name, capitals=True)
 
 
 def check_user_variable(name: str) -> None:
-    """Refuse what a user may not bind: anything but `CURRENT` that begins with a capital."""
+    """Validate a name that a user binds. Only `CURRENT` may begin with an uppercase letter."""
     if name != "CURRENT":
         _check_name(name, capitals=False)
 
@@ -421,9 +421,9 @@ def _check_name(name: str, *, capitals: bool) -> None:
 def compile_args(
     spec: Any, ctx: CompileContext, name: str, least: int = 0, most: int | None = None
 ) -> list[Expr]:
-    """Compile positional operands; a specification that is no array is the only operand.
+    """Compile positional operands. A specification that is not an array is a single operand.
 
-    Raises MongoError 16020 when an exact number is missed, 28667 when a range is.
+    A wrong operand count raises Location16020 for fixed arity and Location28667 otherwise.
     """
     operands = spec if type(spec) is list else [spec]
     count = len(operands)
@@ -445,25 +445,25 @@ def compile_args(
 
 
 def commutative(name: str, build: Callable[[list[Expr], CompileContext], Expr]) -> Operator:
-    """Return the operator that `build` makes of its operands, constants behind the others.
+    """Build a commutative operator, whose constant operands are moved to the end.
 
-    Several constants become one, so that what is wrong with them is told first.
+    Multiple constants are folded into one, so their errors are reported first.
     """
 
     def compile_commutative(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_args(spec, ctx, name)
-        known = [operand for operand in operands if operand.is_constant]
-        if ctx.fold and known and len(known) < len(operands):
-            if len(known) > 1:
-                known = [constant(build(known, ctx).evaluate({}, {}))]
-            operands = [operand for operand in operands if not operand.is_constant] + known
+        constants = [operand for operand in operands if operand.is_constant]
+        if ctx.fold and constants and len(constants) < len(operands):
+            if len(constants) > 1:
+                constants = [constant(build(constants, ctx).evaluate({}, {}))]
+            operands = [operand for operand in operands if not operand.is_constant] + constants
         return build(operands, ctx)
 
     return Operator(compile_commutative)
 
 
 def unary(name: str, function: Callable[[Any], Any], *, folds: bool = True) -> Operator:
-    """Return the operator of one operand that is `function(value)`."""
+    """Build a unary operator that computes `function(value)`."""
 
     def compile_unary(spec: Any, ctx: CompileContext) -> Expr:
         (operand,) = compile_args(spec, ctx, name, 1, 1)
@@ -474,7 +474,7 @@ def unary(name: str, function: Callable[[Any], Any], *, folds: bool = True) -> O
 
 
 def binary(name: str, function: Callable[[Any, Any], Any], *, folds: bool = True) -> Operator:
-    """Return the operator of two operands, both always evaluated, that is `function(a, b)`."""
+    """Build a binary operator that evaluates both operands and computes `function(a, b)`."""
 
     def compile_binary(spec: Any, ctx: CompileContext) -> Expr:
         left, right = compile_args(spec, ctx, name, 2, 2)
@@ -492,7 +492,7 @@ def nary(
     *,
     folds: bool = True,
 ) -> Operator:
-    """Return the operator that is `function([values])`, all operands evaluated in order."""
+    """Build an operator that evaluates all operands in order and computes `function(values)`."""
 
     def compile_nary(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_args(spec, ctx, name, least, most)
@@ -504,68 +504,68 @@ def nary(
     return Operator(compile_nary, folds)
 
 
-Complaint = tuple[int, str]
-"""A code and a message in which `{name}`, `{field}`, `{type}` and `{value}` are filled in."""
+ErrorTemplate = tuple[int, str]
+"""An error code and a message template using `{name}`, `{field}`, `{type}` and `{value}`."""
 
 
-class Named(Struct, frozen=True):
-    """The named operands of an operator such as `{$trim: {input: …, chars: …}}`.
+class NamedOperands(Struct, frozen=True):
+    """The schema of an operator's named operands, as in `{$trim: {input: ..., chars: ...}}`.
 
     Args:
-        name: The operator, with `$`.
-        required: Fields that must be there.
-        optional: Fields that may be.
-        not_object: Raised when the argument is no object.
-        unknown: Raised for a field that is neither required nor optional.
-        missing: Raised by required field, or under `""` for all others.
-        order: In which the operands are compiled, after the check that they are the right ones; if
-            empty, each is compiled when it is read, and the first fault in the text is told.
-
+        name: The operator's name, including the `$`.
+        required: The required fields.
+        optional: The optional fields.
+        not_object: The error for an argument that is not an object.
+        unknown: The error for a field that is neither required nor optional.
+        missing: The error for each missing required field; the key `""` gives the default.
+        order: The order in which to compile the operands, after the field names are validated. If
+            it is empty, operands are compiled as they are read, so the first error in the
+            specification is reported.
     """
 
     name: str
     required: tuple[str, ...]
     optional: tuple[str, ...] = ()
-    not_object: Complaint = (9, "{name} only supports an object as its argument")
-    unknown: Complaint = (9, "{name} found an unknown argument: {field}")
-    missing: Mapping[str, Complaint] = field(
+    not_object: ErrorTemplate = (9, "{name} only supports an object as its argument")
+    unknown: ErrorTemplate = (9, "{name} found an unknown argument: {field}")
+    missing: Mapping[str, ErrorTemplate] = field(
         default_factory=lambda: {"": (9, "{name} requires '{field}' to be specified")}
     )
     order: tuple[str, ...] = ()
 
-    def complain(self, complaint: Complaint, name: str = "", value: Any = None) -> MongoError:
-        """Return the error of a complaint, filled in."""
-        code, message = complaint
-        shown = text_of(value) if "{value}" in message else ""
+    def error(self, template: ErrorTemplate, name: str = "", value: Any = None) -> MongoError:
+        """Build an error from a template."""
+        code, message = template
+        rendered = text_of(value) if "{value}" in message else ""
         return MongoError(
-            code, message.format(name=self.name, field=name, type=type_name(value), value=shown)
+            code, message.format(name=self.name, field=name, type=type_name(value), value=rendered)
         )
 
     def read(self, spec: Any) -> Iterator[tuple[str, Any]]:
-        """Give the uncompiled operands one by one; what is missing is told after the last."""
+        """Yield the uncompiled operands. Missing fields are reported after the last one."""
         if type(spec) is not dict:
-            raise self.complain(self.not_object, value=spec)
+            raise self.error(self.not_object, value=spec)
         for name, value in spec.items():
             if name not in self.required and name not in self.optional:
-                raise self.complain(self.unknown, name, value)
+                raise self.error(self.unknown, name, value)
             yield name, value
         for name in self.required:
             if name not in spec:
-                raise self.complain(self.missing.get(name) or self.missing[""], name)
+                raise self.error(self.missing.get(name) or self.missing[""], name)
 
     def check(self, spec: Any) -> dict[str, Any]:
-        """Return the uncompiled operands by field, checked to be the right ones."""
+        """Validate the field names and return the uncompiled operands."""
         return dict(self.read(spec))
 
 
-def compile_named(spec: Any, ctx: CompileContext, fields: Named) -> dict[str, Expr]:
+def compile_named(spec: Any, ctx: CompileContext, fields: NamedOperands) -> dict[str, Expr]:
     """Compile named operands; absent optional ones are absent from the result."""
-    given: Iterable[tuple[str, Any]] = fields.read(spec)
+    specs: Iterable[tuple[str, Any]] = fields.read(spec)
     if fields.order:
-        operands = dict(given)
-        given = [(name, operands[name]) for name in fields.order if name in operands]
+        operands = dict(specs)
+        specs = [(name, operands[name]) for name in fields.order if name in operands]
     compiled = {}
-    for name, value in given:  # a comprehension would add a frame to each level of nesting
+    for name, value in specs:  # a comprehension would add a frame to each level of nesting
         compiled[name] = compile_expression(value, ctx)
     return compiled
 
@@ -573,17 +573,17 @@ def compile_named(spec: Any, ctx: CompileContext, fields: Named) -> dict[str, Ex
 def parsed_operand(
     operands: Mapping[str, Expr], name: str, parse: Callable[[Any], T], default: T
 ) -> Callable[[Any, Env], T | None]:
-    """Return what gives a parsed operand: `default` where it is absent, None where it is nullish.
+    """Return an evaluator for a parsed operand: `default` if it is absent, None if it is nullish.
 
-    A constant beside others that are none is parsed here, so that a wrong one fails before any
-    document is read, and before the other operands are looked at.
+    If this operand is constant but others are not, it is parsed immediately. An invalid constant
+    then fails before any document is read or any other operand is checked.
     """
     operand = operands.get(name)
     if operand is None:
         return lambda _doc, _env: default
-    if operand.is_constant and not all(one.is_constant for one in operands.values()):
-        known = None if is_nullish(operand.value) else parse(operand.value)
-        return lambda _doc, _env: known
+    if operand.is_constant and not all(other.is_constant for other in operands.values()):
+        parsed = None if is_nullish(operand.value) else parse(operand.value)
+        return lambda _doc, _env: parsed
     read = operand.evaluate
 
     def read_and_parse(doc: Any, env: Env) -> T | None:
@@ -594,11 +594,15 @@ def parsed_operand(
 
 
 def named(
-    fields: Named, function: Callable[..., Any], *, folds: bool = True, absent: Any = MISSING
+    fields: NamedOperands,
+    function: Callable[..., Any],
+    *,
+    folds: bool = True,
+    absent: Any = MISSING,
 ) -> Operator:
-    """Return the operator that is `function(*values)` in the order required, then optional.
+    """Build an operator that calls `function` with the required, then the optional operands.
 
-    An optional operand that the specification leaves out is passed as `absent`.
+    An omitted optional operand is passed as `absent`.
     """
     order = fields.required + fields.optional
 
@@ -617,15 +621,15 @@ def named(
 
 
 def is_nullish(value: Any) -> bool:
-    """Tell whether a value is missing, null or undefined."""
+    """Return whether a value is missing, null or undefined."""
     return value is None or value is MISSING or value is UNDEFINED
 
 
 def truthy(value: Any) -> bool:
-    """Coerce to a boolean as MongoDB does: false are null, missing, undefined, false and zero."""
+    """Coerce to a boolean as MongoDB does: null, missing, undefined and zero are false."""
     if value is True:
         return True
-    if not value:  # what is left besides these are empty strings, objects, arrays and bytes
+    if not value:  # empty strings, objects, arrays and bytes are falsy only in Python
         return not (value is None or value is MISSING or isinstance(value, (int, float)))
     if value is UNDEFINED:
         return False

@@ -1,6 +1,6 @@
-"""Dates moved, compared and rounded: `$dateAdd`, `$dateSubtract`, `$dateDiff`, `$dateTrunc`.
+"""Date arithmetic: `$dateAdd`, `$dateSubtract`, `$dateDiff` and `$dateTrunc`.
 
-Units of a day and more are counted on the clock of the time zone, smaller ones in elapsed time.
+Days and larger units are counted in the time zone's local time, and smaller units in elapsed time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from psdb_query.dates.timezones import UTC, Zone, zone_operand, zone_reader
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_named,
     derive,
@@ -28,15 +28,15 @@ from psdb_query.expressions.core import (
 )
 from psdb_query.expressions.date_values import (
     SUNDAY,
+    as_int64,
     date_ms_or_none,
     unit_operand,
     weekday_operand,
-    whole_number,
     within_range,
 )
 
 _FIXED_MS: Final = {"hour": MS_HOUR, "millisecond": 1, "minute": MS_MINUTE, "second": MS_SECOND}
-"""Units that are the same length everywhere."""
+"""Units of fixed duration."""
 _DAYS: Final = {"day": 1, "week": 7}
 _MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
 _AMOUNT_MAX: Final = {
@@ -50,16 +50,16 @@ _AMOUNT_MAX: Final = {
     "week": 30_500_568_905,
     "year": 584_942_417,
 }
-"""Amounts beyond these leave the range of dates from wherever they start."""
+"""A larger amount overflows the date range from any start date."""
 _BINS_MAX: Final = 100_000_000_000
-"""Most days, weeks, months … in a bin of `$dateTrunc`."""
+"""The maximum `binSize` of `$dateTrunc` for days and larger units."""
 _REFERENCE_DAYS: Final = calendar.days_from_civil(2000, 1, 1)
 _REFERENCE_MONTHS: Final = 2000 * 12
-"""Bins of `$dateTrunc` are counted from this day, which begins this month."""
+"""`$dateTrunc` aligns its bins to January 1, 2000."""
 
 
 def add(ms: int, unit: str, amount: int, zone: Zone) -> int:
-    """Move an instant by `amount` units; the result may lie outside the range of dates."""
+    """Add `amount` units to an instant. The result may be outside the date range."""
     if unit in _FIXED_MS:
         return ms + amount * _FIXED_MS[unit]
     if amount == 0:
@@ -79,17 +79,17 @@ def add(ms: int, unit: str, amount: int, zone: Zone) -> int:
 def difference(start: int, end: int, unit: str, zone: Zone, start_of_week: int) -> int:
     """Count the boundaries of `unit` that lie between two instants."""
     if unit in _FIXED_MS:
-        # Boundaries on the zone's clock, less the whole units by which that clock was set on.
+        # Count boundaries in local time, then subtract the whole units by which the offset grew.
         size = _FIXED_MS[unit]
         before, after = zone.offset_ms(start), zone.offset_ms(end)
-        set_on = abs(after - before) // size * (1 if after > before else -1)
-        return (end + after) // size - (start + before) // size - set_on
+        offset_change = abs(after - before) // size * (1 if after > before else -1)
+        return (end + after) // size - (start + before) // size - offset_change
     first_day = zone.local(start) // MS_DAY
     last_day = zone.local(end) // MS_DAY
     if unit == "day":
         return last_day - first_day
     if unit == "week":
-        # Day 0 of the count is a Thursday (4).
+        # Day 0 of the epoch is a Thursday (weekday 4).
         return (last_day + 4 - start_of_week) // 7 - (first_day + 4 - start_of_week) // 7
     return _months_before(last_day) // _MONTHS[unit] - _months_before(first_day) // _MONTHS[unit]
 
@@ -100,9 +100,9 @@ def _months_before(days: int) -> int:
 
 
 def truncate(ms: int, unit: str, bin_size: int, zone: Zone, start_of_week: int) -> int:
-    """Return the start of the bin of `bin_size` units that an instant lies in.
+    """Return the start of the bin of `bin_size` units that contains an instant.
 
-    MongoError 5976500 where that is more units from the reference than dates can tell.
+    Raises Location5976500 if the distance from the reference date exceeds the range of the unit.
     """
     if unit in _FIXED_MS:
         size = _FIXED_MS[unit] * bin_size
@@ -127,7 +127,7 @@ def truncate(ms: int, unit: str, bin_size: int, zone: Zone, start_of_week: int) 
 
 
 def _date_add_operator(name: str, sign: int) -> Operator:
-    fields = Named(
+    fields = NamedOperands(
         name,
         ("startDate", "unit", "amount"),
         ("timezone",),
@@ -159,30 +159,32 @@ def _date_add_operator(name: str, sign: int) -> Operator:
             if is_nullish(amount):
                 return None
             zone = read_zone(doc, env)
-            return None if zone is None else _added(name, sign, start, unit, amount, zone)
+            return None if zone is None else _evaluate_add(name, sign, start, unit, amount, zone)
 
         return derive(evaluate, operands.values())
 
     return Operator(compile_add)
 
 
-def _added(name: str, sign: int, start: Any, unit: str, amount: Any, zone: Zone) -> DatetimeMS:
+def _evaluate_add(
+    name: str, sign: int, start: Any, unit: str, amount: Any, zone: Zone
+) -> DatetimeMS:
     ms = date_ms_or_none(start)
     if ms is None:
         raise MongoError(5166403, f"{name} requires startDate to be convertible to a date")
-    number = whole_number(amount)
+    number = as_int64(amount)
     if number is None:
         raise MongoError(5166405, f"{name} expects integer amount of time units")
     if sign < 0 and number == calendar.DATE_MS_MIN:
         raise MongoError(6045000, f"invalid {name} 'amount' parameter value: {number}")
-    return DatetimeMS(moved(ms, unit, sign * number, zone))
+    return DatetimeMS(checked_add(ms, unit, sign * number, zone))
 
 
-def moved(ms: int, unit: str, amount: int, zone: Zone) -> int:
-    """Move a date; MongoError where the amount or the result is out of range.
+def checked_add(ms: int, unit: str, amount: int, zone: Zone) -> int:
+    """Add to a date as `$dateAdd` does. Raises MongoError if the amount or result overflows.
 
-    A date before 1970 loses a second where it is no whole one: MongoDB's arithmetic takes
-    its milliseconds off twice.
+    A date before 1970 with a fractional second loses one second, because MongoDB's arithmetic
+    subtracts its milliseconds twice.
     """
     _check_amount(amount, unit)
     result = add(ms, unit, amount, zone)
@@ -202,7 +204,7 @@ def _check_amount(amount: int, unit: str) -> None:
 
 # $dateDiff
 
-_DIFF: Final = Named(
+_DIFF: Final = NamedOperands(
     "$dateDiff",
     ("startDate", "endDate", "unit"),
     ("timezone", "startOfWeek"),
@@ -270,7 +272,7 @@ def _diff_date(value: Any, field: str) -> int:
 
 # $dateTrunc
 
-_TRUNC: Final = Named(
+_TRUNC: Final = NamedOperands(
     "$dateTrunc",
     ("date", "unit"),
     ("binSize", "timezone", "startOfWeek"),
@@ -312,13 +314,13 @@ def _compile_trunc(spec: Any, ctx: CompileContext) -> Expr:
         if unit is None or weekday is None:
             return None
         zone = read_zone(doc, env)
-        return None if zone is None else _truncated(date, unit, size, weekday, zone)
+        return None if zone is None else _evaluate_trunc(date, unit, size, weekday, zone)
 
     return derive(evaluate, operands.values())
 
 
 def _bin_size(value: Any) -> int:
-    size = whole_number(value)
+    size = as_int64(value)
     if size is None:
         raise MongoError(
             5439017,
@@ -340,7 +342,7 @@ def _check_bin_size(unit: str, bin_size: int) -> None:
         raise MongoError(5439002, "dateTrunc overflowed")
 
 
-def _truncated(date: Any, unit: str, size: int, weekday: int, zone: Zone) -> DatetimeMS:
+def _evaluate_trunc(date: Any, unit: str, size: int, weekday: int, zone: Zone) -> DatetimeMS:
     ms = date_ms_or_none(date)
     if ms is None:
         raise MongoError(

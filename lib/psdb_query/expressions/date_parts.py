@@ -1,6 +1,6 @@
-"""Dates taken apart and put together: `$year` … `$isoWeekYear`, `$dateToParts`, `$dateFromParts`.
+"""Date component operators: `$year` to `$isoWeekYear`, `$dateToParts` and `$dateFromParts`.
 
-Also `$tsSecond` and `$tsIncrement`, the two parts of a timestamp.
+Also `$tsSecond` and `$tsIncrement`, which extract the two components of a timestamp.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from psdb_query.dates.timezones import UTC, zone_operand, zone_reader
 from psdb_query.describe import text_of, type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_expression,
     compile_named,
@@ -29,14 +29,14 @@ from psdb_query.expressions.core import (
     parsed_operand,
     unary,
 )
-from psdb_query.expressions.date_values import date_ms, whole_number, within_range
+from psdb_query.expressions.date_values import as_int64, date_ms, within_range
 
 Part = Callable[[int], Any]
-"""A part of a civil time: milliseconds on the zone's clock → number."""
+"""Extracts a date component from a local time in milliseconds."""
 
 
 def _date_operands(name: str, spec: Any, ctx: CompileContext) -> dict[str, Expr]:
-    """Compile the date, and the timezone where it is given."""
+    """Compile the `date` operand and the optional `timezone` operand."""
     if type(spec) is list:
         if len(spec) != 1:
             raise MongoError(
@@ -76,8 +76,8 @@ def _part_operator(name: str, part: Part) -> Operator:
             if is_nullish(value):
                 return None
             ms = date_ms(value)
-            found = read_zone(doc, env)
-            return None if found is None else part(found.local(ms))
+            zone = read_zone(doc, env)
+            return None if zone is None else part(zone.local(ms))
 
         return derive(in_zone, operands.values())
 
@@ -91,7 +91,7 @@ def _day_of_year(local: int) -> int:
 
 # $dateToParts
 
-_TO_PARTS: Final = Named(
+_TO_PARTS: Final = NamedOperands(
     "$dateToParts",
     ("date",),
     ("timezone", "iso8601"),
@@ -153,7 +153,7 @@ def _parts_document(local: int, *, iso: bool) -> dict[str, int]:
 _CIVIL_FIELDS: Final = ("year", "month", "day")
 _ISO_FIELDS: Final = ("isoWeekYear", "isoWeek", "isoDayOfWeek")
 _TIME_FIELDS: Final = ("hour", "minute", "second", "millisecond")
-_FROM_PARTS: Final = Named(
+_FROM_PARTS: Final = NamedOperands(
     "$dateFromParts",
     (),
     (*_CIVIL_FIELDS, *_ISO_FIELDS, *_TIME_FIELDS, "timezone"),
@@ -179,7 +179,7 @@ _WIDE_LIMIT: Final = 2**63 - 1
 
 
 def _check_from_parts(spec: dict[str, Any]) -> bool:
-    """Return whether the parts are ISO ones."""
+    """Validate the combination of fields, and return whether it is an ISO week date."""
     if "year" not in spec and "isoWeekYear" not in spec:
         raise MongoError(
             40516, "$dateFromParts requires either 'year' or 'isoWeekYear' to be present"
@@ -235,7 +235,7 @@ def _overflow() -> MongoError:
 
 
 def _part_reader(operands: dict[str, Expr], field: str, default: int) -> Evaluate:
-    """Return what gives a part: `default` where it is absent, None for a nullish one."""
+    """Return an evaluator for a component: `default` if it is absent, None if it is nullish."""
     if field not in operands:
         return lambda _doc, _env: default
     read = operands[field].evaluate
@@ -243,10 +243,10 @@ def _part_reader(operands: dict[str, Expr], field: str, default: int) -> Evaluat
 
 
 def _part_operand(field: str, value: Any) -> int | None:
-    """Return a part that was given, None if it is nullish."""
+    """Validate a component's value. Return None if it is nullish."""
     if is_nullish(value):
         return None
-    number = whole_number(value)
+    number = as_int64(value)
     if number is None:
         raise MongoError(
             40515,

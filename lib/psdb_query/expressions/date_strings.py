@@ -1,4 +1,4 @@
-"""Dates and strings: `$dateToString` and `$dateFromString`."""
+"""Date formatting and parsing operators: `$dateToString` and `$dateFromString`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,17 @@ from psdb_query.dates.format_parser import LETTERS, read_date
 from psdb_query.dates.scanner import scan_date
 from psdb_query.dates.timezones import UTC, Zone, zone_reader
 from psdb_query.describe import type_name, value_text
-from psdb_query.expressions.core import Expr, Named, Operator, compile_named, derive, is_nullish
+from psdb_query.expressions.core import (
+    Expr,
+    NamedOperands,
+    Operator,
+    compile_named,
+    derive,
+    is_nullish,
+)
 from psdb_query.expressions.date_values import date_ms
 
-_TO_STRING: Final = Named(
+_TO_STRING: Final = NamedOperands(
     "$dateToString",
     ("date",),
     ("format", "timezone", "onNull"),
@@ -25,7 +32,7 @@ _TO_STRING: Final = Named(
     missing={"": (18628, "Missing '{field}' parameter to {name}")},
     order=("onNull", "timezone", "format", "date"),
 )
-_FROM_STRING: Final = Named(
+_FROM_STRING: Final = NamedOperands(
     "$dateFromString",
     ("dateString",),
     ("format", "timezone", "onNull", "onError"),
@@ -37,12 +44,12 @@ _FROM_STRING: Final = Named(
 
 
 def iso_text(ms: int) -> str:
-    """Render a date as `$toString` does; MongoError 18537 for a year outside 0–9999."""
+    """Format a date as `$toString` does. Raises Location18537 for a year outside 0 to 9999."""
     return format_date(ms, UTC, ISO_UTC)
 
 
 def _format_operand(value: Any, name: str, code: int, letters: str) -> str | None:
-    """Check a format operand, even where its date is null; None for a nullish one."""
+    """Validate a format operand, even if the date is null. Return None if it is nullish."""
     if is_nullish(value):
         return None
     if type(value) is not str:

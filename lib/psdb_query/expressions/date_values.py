@@ -1,4 +1,4 @@
-"""Operands of the date operators: dates, whole numbers, time units, days of the week."""
+"""Validation of date operator operands: dates, integers, time units and days of the week."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ WEEKDAYS: Final[dict[str, int]] = {
     "wed": 3,
     "wednesday": 3,
 }
-"""ISO number of a day of the week by its name in small letters."""
+"""ISO weekday numbers by lowercase name."""
 SUNDAY: Final = 7
 
 
 def date_ms_or_none(value: Any) -> int | None:
-    """Milliseconds since 1970 of a date, a timestamp or an ObjectId; None for anything else."""
+    """Return the epoch milliseconds of a date, timestamp or ObjectId, otherwise None."""
     kind = type(value)
     if kind is DatetimeMS:
         return int(value)
@@ -51,7 +51,7 @@ def date_ms_or_none(value: Any) -> int | None:
 
 
 def date_ms(value: Any) -> int:
-    """Milliseconds since 1970 of a date operand; MongoError 16006 if it is none."""
+    """Return the epoch milliseconds of a date operand. Raises Location16006 for other types."""
     ms = date_ms_or_none(value)
     if ms is None:
         raise MongoError(16006, f"can't convert from BSON type {type_name(value)} to Date")
@@ -59,12 +59,12 @@ def date_ms(value: Any) -> int:
 
 
 def within_range(ms: int) -> bool:
-    """Tell whether BSON can hold the date."""
+    """Return whether a time is within the range of BSON dates."""
     return DATE_MS_MIN <= ms <= DATE_MS_MAX
 
 
-def whole_number(value: Any) -> int | None:
-    """Return a number of any type as an int if it is a whole one in 64 bits, else None."""
+def as_int64(value: Any) -> int | None:
+    """Convert any numeric type to an int. Return None unless it is an exact 64-bit integer."""
     kind = type(value)
     if kind is int or kind is Int64:
         number = int(value)
@@ -83,7 +83,7 @@ def whole_number(value: Any) -> int | None:
 
 
 def unit_operand(value: Any, name: str) -> str:
-    """Return a time unit operand that is not nullish; MongoError 5439013 or 9 FailedToParse."""
+    """Validate a non-nullish `unit` operand. Raises Location5439013 or FailedToParse (9)."""
     if type(value) is not str:
         raise MongoError(
             5439013, f"{name} requires 'unit' to be a string, but got {type_name(value)}"
@@ -98,7 +98,7 @@ def unit_operand(value: Any, name: str) -> str:
 
 
 def weekday_operand(value: Any, name: str) -> int:
-    """Return the ISO number of a `startOfWeek` operand; MongoError 5439015 or 5439016."""
+    """Return the ISO number of `startOfWeek`. Raises Location5439015 or Location5439016."""
     if type(value) is not str:
         raise MongoError(
             5439015, f"{name} requires 'startOfWeek' to be a string, but got {type_name(value)}"

@@ -1,4 +1,4 @@
-"""Sizes, hashes, chance, metadata and scripts: what belongs to no other family."""
+"""Miscellaneous operators: sizes, `$toHashedIndexKey`, `$rand`, `$meta` and `$function`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _bson_size(value: Any) -> int | None:
 
 
 def _compile_hashed_key(spec: Any, ctx: CompileContext) -> Expr:
-    """Compile the operand: an array is a value here, not a list of operands."""
+    """Compile `$toHashedIndexKey`, which treats an array as a value, not as an operand list."""
     operand = compile_expression(spec, ctx)
     read = operand.evaluate
     return derive(lambda doc, env: Int64(hash64(read(doc, env))), (operand,))
@@ -66,7 +66,7 @@ def _compile_rand(spec: Any, ctx: CompileContext) -> Expr:
     return Expr(lambda _doc, _env: random())
 
 
-def _refuse_sample_rate(_spec: Any, _ctx: CompileContext) -> Expr:
+def _reject_sample_rate(_spec: Any, _ctx: CompileContext) -> Expr:
     """`$sampleRate` is a match operator only, as in MongoDB."""
     raise MongoError(Code.INVALID_PIPELINE_OPERATOR, "Unrecognized expression '$sampleRate'")
 
@@ -101,11 +101,11 @@ def _compile_meta(spec: Any, _ctx: CompileContext) -> Expr:
     if spec not in META_KEYWORDS:
         raise MongoError(17308, f"Unsupported $meta field: {spec}")
 
-    otherwise = "textScore" if spec == "score" else spec
+    fallback = "textScore" if spec == "score" else spec
 
     def evaluate(_doc: Any, env: Env) -> Any:
-        known = env.get("META", {})
-        return known.get(spec, known.get(otherwise, MISSING))
+        metadata = env.get("META", {})
+        return metadata.get(spec, metadata.get(fallback, MISSING))
 
     return Expr(evaluate, variables=frozenset(("META",)))
 
@@ -114,7 +114,7 @@ def _compile_meta(spec: Any, _ctx: CompileContext) -> Expr:
 
 
 def _check_function(spec: Any, ctx: CompileContext) -> tuple[str, list[Any]]:
-    """Return the checked body and the specifications of the arguments."""
+    """Validate `$function` and return its source and its uncompiled arguments."""
     if type(spec) is not dict:
         raise MongoError(
             31260, f"$function requires an object as an argument, found: {type_name(spec)}"
@@ -161,6 +161,6 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$function": Operator(_compile_function, folds=False, api_v1=False),
     "$meta": Operator(_compile_meta, folds=False),
     "$rand": Operator(_compile_rand, folds=False),
-    "$sampleRate": Operator(_refuse_sample_rate, folds=False),
+    "$sampleRate": Operator(_reject_sample_rate, folds=False),
     "$toHashedIndexKey": Operator(_compile_hashed_key),
 }

@@ -1,7 +1,7 @@
-"""Numbers and text, as `$convert` reads and prints them.
+"""Parsing and formatting of numbers for `$convert`.
 
-Reading raises `NumberSyntaxError` with MongoDB's words for what is wrong. Doubles may be written
-in hexadecimal, as C's `strtod` reads them.
+Parsing raises `NumberSyntaxError` with MongoDB's message. Doubles may be hexadecimal, in the syntax
+of C's `strtod`.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ _HEXADECIMAL: Final = re.compile(
 )
 _SPACES: Final = " \t\n\r\v\f"
 _LONG_DIGITS_MAX: Final = 19
-"""No integer that fits 64 bits has more digits."""
+"""The maximum number of digits in a 64-bit integer."""
 
 
-_CUTTING: Final = decimal.Context(
+_TRUNCATING_CONTEXT: Final = decimal.Context(
     prec=34, rounding=decimal.ROUND_DOWN, Emin=-6143, Emax=999_999, traps=[]
 )
 
 
 class NumberSyntaxError(ValueError):
-    """Why a text is no number, in MongoDB's words."""
+    """A failure to parse a number, with MongoDB's message."""
 
 
-def read_integer(text: str, least: int, most: int) -> int:
-    """Read an integer within the bounds."""
+def read_integer(text: str, minimum: int, maximum: int) -> int:
+    """Parse an integer within inclusive bounds."""
     match = _INTEGER.match(text)
     if match is None and text.strip("+-") == "":
         raise NumberSyntaxError("No digits")
@@ -49,24 +49,24 @@ def read_integer(text: str, least: int, most: int) -> int:
     if len(digits) > _LONG_DIGITS_MAX:
         raise NumberSyntaxError("Overflow")
     number = -int(digits) if text[0] == "-" else int(digits)
-    if not least <= number <= most:
+    if not minimum <= number <= maximum:
         raise NumberSyntaxError("Overflow")
     return number
 
 
 def read_double(text: str) -> float:
-    """Read a double; what is too large, or too small for a normal double, is out of range."""
-    _refuse_blank(text)
+    """Parse a double. Values that overflow or are subnormal are out of range."""
+    _reject_blank(text)
     if _REAL.fullmatch(text) is None:
         if _HEXADECIMAL.fullmatch(text) is None:
-            some = _REAL.match(text) or _HEXADECIMAL.match(text)
+            prefix = _REAL.match(text) or _HEXADECIMAL.match(text)
             raise NumberSyntaxError(
-                "Did not consume whole string." if some else "Did not consume any digits"
+                "Did not consume whole string." if prefix else "Did not consume any digits"
             )
         return _read_hexadecimal(text)
     value = float(text)
-    tiny = abs(value) < sys.float_info.min and _has_digit_above_zero(text)
-    if tiny or (math.isinf(value) and not _is_unbounded(text)):
+    tiny = abs(value) < sys.float_info.min and _has_nonzero_digit(text)
+    if tiny or (math.isinf(value) and not _is_non_finite(text)):
         raise NumberSyntaxError("Out of range")
     return value
 
@@ -83,31 +83,31 @@ def _read_hexadecimal(text: str) -> float:
 
 
 def read_decimal(text: str) -> Decimal128:
-    """Read a decimal; digits beyond the 34th are cut."""
+    """Parse a decimal, truncating it to 34 digits."""
     if not text:
         raise NumberSyntaxError("Empty string")
     if _REAL.fullmatch(text) is None:
         raise NumberSyntaxError("Failed to parse string to decimal")
-    value = numeric.decimal128(_CUTTING.create_decimal(text))
+    value = numeric.decimal128(_TRUNCATING_CONTEXT.create_decimal(text))
     rounded = value.to_decimal()
-    if rounded.is_infinite() and not _is_unbounded(text):
+    if rounded.is_infinite() and not _is_non_finite(text):
         raise NumberSyntaxError("Conversion from string to decimal would overflow")
-    if rounded.is_zero() and _has_digit_above_zero(text):
+    if rounded.is_zero() and _has_nonzero_digit(text):
         raise NumberSyntaxError("Conversion from string to decimal would underflow")
     return value
 
 
-def _is_unbounded(text: str) -> bool:
-    """Tell whether a number is written as a word: `Infinity` or `NaN`."""
+def _is_non_finite(text: str) -> bool:
+    """Return whether a valid number literal is `Infinity` or `NaN`."""
     return "n" in text.lower()
 
 
-def _has_digit_above_zero(text: str) -> bool:
+def _has_nonzero_digit(text: str) -> bool:
     mantissa = re.split("[eE]", text, maxsplit=1)[0]
     return re.search("[1-9]", mantissa) is not None
 
 
-def _refuse_blank(text: str) -> None:
+def _reject_blank(text: str) -> None:
     if not text:
         raise NumberSyntaxError("Empty string")
     if text[0] in _SPACES:
@@ -115,7 +115,7 @@ def _refuse_blank(text: str) -> None:
 
 
 def double_text(value: float) -> str:
-    """Print the shortest text that reads back as the same double; whole ones without a point."""
+    """Return the shortest round-tripping form of a double, without a trailing `.0`."""
     if math.isfinite(value):
         return repr(value).removesuffix(".0")
     if math.isnan(value):
@@ -124,5 +124,5 @@ def double_text(value: float) -> str:
 
 
 def decimal_text(value: Decimal128) -> str:
-    """Print a decimal with all its digits; every NaN is `NaN`."""
+    """Format a decimal with all its digits. Every kind of NaN is `NaN`."""
     return "NaN" if value.to_decimal().is_nan() else str(value)

@@ -1,4 +1,4 @@
-"""Objects: `$mergeObjects`, `$getField`, `$setField`, `$unsetField`, and pairs of key and value."""
+"""Object operators: `$mergeObjects`, field access, and conversion to and from key-value pairs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_args,
     compile_expression,
@@ -28,13 +28,13 @@ from psdb_query.expressions.core import (
 def _compile_merge(spec: Any, ctx: CompileContext) -> Expr:
     operands = compile_args(spec, ctx, "$mergeObjects")
     evaluates = [operand.evaluate for operand in operands]
-    alone = len(operands) == 1
+    has_single_operand = len(operands) == 1
 
     def evaluate(doc: Any, env: Env) -> Document:
         result: Document = {}
         values = [read(doc, env) for read in evaluates]
-        if alone and type(values[0]) is list:
-            values = values[0]  # a single operand may be an array of what is to be merged
+        if has_single_operand and type(values[0]) is list:
+            values = values[0]  # a single operand may be an array of the objects to merge
         for value in values:
             if type(value) is dict:
                 result.update(value)
@@ -51,7 +51,7 @@ def _compile_merge(spec: Any, ctx: CompileContext) -> Expr:
 
 # $getField
 
-_GET: Final = Named(
+_GET: Final = NamedOperands(
     "$getField",
     ("field", "input"),
     unknown=(3041701, "{name} found an unknown argument: {field}"),
@@ -63,7 +63,7 @@ _GET: Final = Named(
 
 
 def _get_field_operands(spec: Any, ctx: CompileContext) -> tuple[Expr, Expr]:
-    """Compile the long form `{field, input}` or the short one, a name read from `$$CURRENT`."""
+    """Compile the long form `{field, input}`, or the shorthand that reads from `$$CURRENT`."""
     if type(spec) is not dict or next(iter(spec), "").startswith("$"):
         return compile_expression(spec, ctx), compile_path("$$CURRENT", ctx)
     operands = compile_named(spec, ctx, _GET)
@@ -107,8 +107,8 @@ def _field_of(value: Any, name: str) -> Any:
 # $setField and $unsetField
 
 
-def _set_fields(name: str, *required: str) -> Named:
-    return Named(
+def _set_fields(name: str, *required: str) -> NamedOperands:
+    return NamedOperands(
         name,
         required,
         not_object=(4161100, "{name} only supports an object as its argument"),
@@ -123,16 +123,16 @@ def _set_fields(name: str, *required: str) -> Named:
 
 def _check_no_path(spec: Any) -> None:
     if type(spec) is str and spec.startswith("$"):
-        shown = spec if spec.startswith("$$") else f"$CURRENT.{spec[1:]}"
+        reference = spec if spec.startswith("$$") else f"$CURRENT.{spec[1:]}"
         raise MongoError(
             4161108,
-            f"'{shown}' is a field path reference which is not allowed in this context. "
-            f"Did you mean {{$literal: '{shown}'}}?",
+            f"'{reference}' is a field path reference which is not allowed in this context. "
+            f"Did you mean {{$literal: '{reference}'}}?",
         )
 
 
 def _constant_name(spec: Any, expr: Expr) -> str:
-    """Return the field's name, which has to be a constant in the specification itself."""
+    """Return the field name, which must be a literal in the specification."""
     _check_no_path(spec)
     is_literal = type(spec) is dict and next(iter(spec), "") in ("$const", "$literal")
     if type(spec) in (dict, list) and not is_literal and spec != {}:

@@ -1,7 +1,8 @@
 """`$regexMatch`, `$regexFind` and `$regexFindAll`.
 
-A pattern and options that are constants are compiled once, with the expression. The order of
-the checks is MongoDB's: form of pattern and options, options' letters, pattern, then input.
+A constant pattern with constant options is compiled once, with the expression. Checks run in
+MongoDB's order: the types of the pattern and options, the option letters, the pattern's syntax, and
+then the input.
 """
 
 from __future__ import annotations
@@ -17,19 +18,19 @@ from psdb_base.values import RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     compile_named,
     constant,
     derive,
     is_nullish,
-    looping,
+    mark_slow,
 )
 from psdb_query.regex.engine import CompiledRegex, Match, compile_regex
 
 _RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 _MATCH_BYTES: Final = 100
-"""What one match costs besides its text."""
+"""The size charged for each match in addition to its text."""
 _LETTERS: Final = (
     ("i", re.IGNORECASE),
     ("l", re.LOCALE),
@@ -38,7 +39,7 @@ _LETTERS: Final = (
     ("u", re.UNICODE),
     ("x", re.VERBOSE),
 )
-"""Option letters and the flags by which PyMongo's `Regex` keeps them."""
+"""Option letters and the corresponding flags of PyMongo's `Regex`."""
 
 _Find = Callable[[CompiledRegex | None, str | None], Any]
 
@@ -55,7 +56,7 @@ def _text_and_letters(pattern: Any) -> tuple[str, str]:
 
 
 def _compile_pattern(name: str, pattern: Any, options: Any) -> CompiledRegex | None:
-    """Check and compile; None when the pattern is nullish."""
+    """Validate and compile a pattern. Return None if it is nullish."""
     is_regex = type(pattern) is Regex or type(pattern) is RawRegex
     if not (is_regex or type(pattern) is str or is_nullish(pattern)):
         raise MongoError(51105, f"{name} needs 'regex' to be of type string or regex")
@@ -85,7 +86,7 @@ def _compile_pattern(name: str, pattern: Any, options: Any) -> CompiledRegex | N
 
 
 def _regex_operator(name: str, find: _Find) -> Operator:
-    fields = Named(
+    fields = NamedOperands(
         name,
         required=("input", "regex"),
         optional=("options",),
@@ -99,27 +100,27 @@ def _regex_operator(name: str, find: _Find) -> Operator:
 
     def compile_operator(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_named(spec, ctx, fields)
-        given, pattern = operands["input"].evaluate, operands["regex"]
+        read_input, pattern = operands["input"].evaluate, operands["regex"]
         options = operands.get("options", constant(None))
-        known = pattern.is_constant and options.is_constant and ctx.fold
-        ready = _compile_pattern(name, pattern.value, options.value) if known else None
+        is_constant = pattern.is_constant and options.is_constant and ctx.fold
+        precompiled = _compile_pattern(name, pattern.value, options.value) if is_constant else None
 
         def evaluate(doc: Any, env: Env) -> Any:
-            text = given(doc, env)
+            text = read_input(doc, env)
             if type(text) is not str:
                 if not is_nullish(text):
                     raise MongoError(51104, f"{name} needs 'input' to be of type string")
                 text = None
-            compiled = ready
-            if not known:
+            compiled = precompiled
+            if not is_constant:
                 compiled = _compile_pattern(
                     name, pattern.evaluate(doc, env), options.evaluate(doc, env)
                 )
             return find(compiled, text)
 
         expr = derive(evaluate, operands.values())
-        is_quick = known and (ready is None or ready.is_bounded)
-        return expr if is_quick else looping(expr, ctx)
+        is_quick = is_constant and (precompiled is None or precompiled.is_bounded)
+        return expr if is_quick else mark_slow(expr, ctx)
 
     return Operator(compile_operator)
 
@@ -128,7 +129,7 @@ def _match(compiled: CompiledRegex | None, text: str | None) -> bool:
     return compiled is not None and text is not None and compiled.test(text)
 
 
-def _described(match: Match) -> dict[str, Any]:
+def _match_document(match: Match) -> dict[str, Any]:
     return {"match": match.group(), "idx": match.start(), "captures": list(match.groups())}
 
 
@@ -136,11 +137,11 @@ def _find(compiled: CompiledRegex | None, text: str | None) -> dict[str, Any] | 
     if compiled is None or text is None:
         return None
     match = compiled.search(text)
-    return None if match is None else _described(match)
+    return None if match is None else _match_document(match)
 
 
 def _find_all(compiled: CompiledRegex | None, text: str | None) -> list[dict[str, Any]]:
-    """Find matches that do not overlap; an empty one is found at the end of an empty text only."""
+    """Find non-overlapping matches. An empty match at the end counts only in an empty string."""
     found: list[dict[str, Any]] = []
     if compiled is None or text is None:
         return found
@@ -154,7 +155,7 @@ def _find_all(compiled: CompiledRegex | None, text: str | None) -> list[dict[str
             raise MongoError(
                 51151, "$regexFindAll: the size of buffer to store output exceeded the 64MB limit"
             )
-        found.append(_described(match))
+        found.append(_match_document(match))
         start = match.end() + (match.end() == match.start())
         if start >= len(text):
             return found

@@ -1,6 +1,6 @@
-"""Arrays as sets, by the equality of `psdb_base.order` (1 and 1.0 are one element).
+"""Set operators on arrays, using the equality of `psdb_base.order` (1 equals 1.0).
 
-Results are in the order of values; of equal elements in one array the first stands in them.
+Unions and intersections are sorted by value. Among equal elements of one array, the first is kept.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from psdb_query.expressions.core import (
     truthy,
     unary,
 )
-from psdb_query.steps import watched
+from psdb_query.steps import counted_if_long
 
 _Keyed = dict[bytes, Any]
-"""Elements by key, in the order they came."""
+"""Elements by order key, in insertion order."""
 
 
 def _keyed(array: list[Any], collation: Collation | None) -> _Keyed:
     result: _Keyed = {}
-    for element in watched(array):
+    for element in counted_if_long(array):
         result.setdefault(order.key(element, collation), element)
     return result
 
@@ -56,7 +56,7 @@ def _union(operands: list[Expr], ctx: CompileContext) -> Expr:
                 return None
             if type(array) is not list:
                 raise _not_array(17043, "$setUnion", array)
-            for element in watched(array):
+            for element in counted_if_long(array):
                 union.setdefault(order.key(element, collation), element)
         return _sorted_values(union)
 
@@ -83,7 +83,7 @@ def _intersection(operands: list[Expr], ctx: CompileContext) -> Expr:
 
 
 def _common(left: _Keyed, right: _Keyed) -> _Keyed:
-    """Return the elements that both have, as they stand in the smaller set."""
+    """Return the intersection, taking each element from the smaller set."""
     if len(left) > len(right):
         left, right = right, left
     return {key: value for key, value in left.items() if key in right}
@@ -128,8 +128,8 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
     def evaluate(doc: Any, env: Env) -> bool:
         left, right = read_left(doc, env), read_right(doc, env)
         _check_pair("$setIsSubset", left, right, *codes)
-        known = _keyed(right, collation)
-        return all(order.key(element, collation) in known for element in watched(left))
+        superset = _keyed(right, collation)
+        return all(order.key(element, collation) in superset for element in counted_if_long(left))
 
     return derive(evaluate, operands)
 

@@ -1,7 +1,8 @@
-"""String operators, by byte and by code point.
+"""String operators, in byte-based and code-point-based variants.
 
-Case changes only ASCII letters. Operators that coerce (`$toLower`, `$substr`, `$strcasecmp`)
-make text of numbers, dates and timestamps and an empty text of null; see `coerce_to_string`.
+Case conversion affects only ASCII letters. Operators that coerce their input (`$toLower`,
+`$substr`, `$strcasecmp`) convert numbers, dates and timestamps to strings and null to the empty
+string; see `coerce_to_string`.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     binary,
     compile_args,
@@ -38,7 +39,7 @@ from psdb_query.sizes import check_text_length, checked_text
 _WHITESPACE: Final = (
     "\0\t\n\v\f\r \u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
 )
-"""What the trimming operators cut when they are not given characters."""
+"""The characters that the trim operators remove by default."""
 _LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") + 1)}
 _UPPER: Final = {lower: lower - 32 for lower in range(ord("a"), ord("z") + 1)}
 _MONTHS: Final = (
@@ -47,9 +48,9 @@ _MONTHS: Final = (
 
 
 def coerce_to_string(value: Any) -> str:
-    """Make text of a value as `$toLower` does; 16007 for types that have none.
+    """Coerce a value to a string as `$toLower` does. Raises Location16007 for other types.
 
-    Doubles get six significant digits, as C++ streams print them.
+    Doubles are formatted with six significant digits, like C++ streams.
     """
     kind = type(value)
     if kind is str:
@@ -82,23 +83,23 @@ def coerce_to_string(value: Any) -> str:
 def _timestamp_text(value: Timestamp) -> str:
     from psdb_query.dates.calendar import split
 
-    at = split(value.time * 1000)
-    month = _MONTHS[at.month - 1]
-    return f"{month} {at.day:2d} {at.hour:02d}:{at.minute:02d}:{at.second:02d}:{value.inc}"
+    time = split(value.time * 1000)
+    month = _MONTHS[time.month - 1]
+    return f"{month} {time.day:2d} {time.hour:02d}:{time.minute:02d}:{time.second:02d}:{value.inc}"
 
 
 def to_lower(text: str) -> str:
-    """Lower ASCII letters and no others."""
+    """Convert only the ASCII letters to lowercase."""
     return text.lower() if text.isascii() else text.translate(_LOWER)
 
 
 def to_upper(text: str) -> str:
-    """Raise ASCII letters and no others."""
+    """Convert only the ASCII letters to uppercase."""
     return text.upper() if text.isascii() else text.translate(_UPPER)
 
 
 def bytes_length(text: str) -> int:
-    """Return the length of a text in UTF-8."""
+    """Return the length of a string in UTF-8 bytes."""
     return len(text) if text.isascii() else len(text.encode())
 
 
@@ -139,8 +140,8 @@ def _length(name: str, code: int, measure: Callable[[str], int]) -> Operator:
 
 
 def _substr_bytes(values: list[Any]) -> str:
-    given, start, length = values
-    text = coerce_to_string(given)
+    source, start, length = values
+    text = coerce_to_string(source)
     if type(start) not in numeric.RANKS:
         raise MongoError(
             16034,
@@ -160,11 +161,11 @@ def _substr_bytes(values: list[Any]) -> str:
     raw = text.encode()
     count = numeric.coerce_to_long(length)
     end = len(raw) if count < 0 else first + count
-    if _continues(raw, first):
+    if _is_continuation_byte(raw, first):
         raise MongoError(
             28656, "$substrBytes:  Invalid range, starting index is a UTF-8 continuation byte."
         )
-    if _continues(raw, end):
+    if _is_continuation_byte(raw, end):
         raise MongoError(
             28657,
             "$substrBytes:  Invalid range, ending index is in the middle of a UTF-8 character.",
@@ -172,13 +173,13 @@ def _substr_bytes(values: list[Any]) -> str:
     return raw[first:end].decode()
 
 
-def _continues(raw: bytes, index: int) -> bool:
+def _is_continuation_byte(raw: bytes, index: int) -> bool:
     return index < len(raw) and raw[index] & 0xC0 == 0x80
 
 
 def _substr_cp(values: list[Any]) -> str:
-    given, start, length = values
-    text = coerce_to_string(given)
+    source, start, length = values
+    text = coerce_to_string(source)
     first = _index_of_substr("starting index", start, 34450, 34451)
     count = _index_of_substr("length", length, 34452, 34453)
     if count < 0:
@@ -188,17 +189,17 @@ def _substr_cp(values: list[Any]) -> str:
     return text[first : first + count]
 
 
-def _index_of_substr(what: str, value: Any, not_number: int, not_whole: int) -> int:
+def _index_of_substr(description: str, value: Any, not_number: int, not_integer: int) -> int:
     if type(value) not in numeric.RANKS:
         raise MongoError(
             not_number,
-            f"$substrCP: {what} must be a numeric type (is BSON type {type_name(value)})",
+            f"$substrCP: {description} must be a numeric type (is BSON type {type_name(value)})",
         )
     found = numeric.as_int32(value)
     if found is None:
         raise MongoError(
-            not_whole,
-            f"$substrCP: {what} cannot be represented as a 32-bit integral value: "
+            not_integer,
+            f"$substrCP: {description} cannot be represented as a 32-bit integral value: "
             f"{value_text(value)}",
         )
     return found
@@ -208,7 +209,7 @@ def _index_of_substr(what: str, value: Any, not_number: int, not_whole: int) -> 
 
 
 def _index_in_bytes(text: str, token: str, start: int, end: int | None) -> int:
-    """Return the first byte of `token` in what lies between the bounds."""
+    """Return the byte offset of the first `token` that lies entirely within the bounds."""
     found = text.encode()
     end = len(found) if end is None else end
     if start > len(found) or end < start:
@@ -217,31 +218,31 @@ def _index_in_bytes(text: str, token: str, start: int, end: int | None) -> int:
 
 
 def _index_in_code_points(text: str, token: str, start: int, end: int | None) -> int:
-    """Return where `token` begins between the bounds; it may reach beyond the end."""
+    """Return the index of the first `token` that starts within the bounds; it may end later."""
     last = len(text) if end is None else min(end, len(text))
-    at = text.find(token, start)
-    return at if at < last or (not text and at == 0) else -1
+    position = text.find(token, start)
+    return position if position < last or (not text and position == 0) else -1
 
 
 def _index_of(
     name: str, codes: tuple[int, int], find: Callable[[str, str, int, int | None], int]
 ) -> Operator:
-    """Return the search operator that counts as `find` does."""
+    """Build an `$indexOf...` operator that searches with `find`."""
 
     def compile_index(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_args(spec, ctx, name, 2, 4)
         first, *rest = [operand.evaluate for operand in operands]
 
         def evaluate(doc: Any, env: Env) -> Any:
-            given = first(doc, env)
-            if is_nullish(given):
+            source = first(doc, env)
+            if is_nullish(source):
                 return None
-            _require_string(name, "first", given, codes[0])
+            _require_string(name, "first", source, codes[0])
             token, *bounds = [operand(doc, env) for operand in rest]
             _require_string(name, "second", token, codes[1])
             start = _bound(name, "starting index", bounds[0]) if bounds else 0
             end = _bound(name, "ending index", bounds[1]) if len(bounds) == 2 else None
-            return find(given, token, start, end)
+            return find(source, token, start, end)
 
         return derive(evaluate, operands)
 
@@ -255,35 +256,37 @@ def _require_string(name: str, which: str, value: Any, code: int) -> None:
         )
 
 
-def _bound(name: str, what: str, value: Any) -> int:
+def _bound(name: str, description: str, value: Any) -> int:
     found = numeric.as_int32(value) if type(value) in numeric.RANKS else None
     if found is None:
         raise MongoError(
-            40096,  # MongoDB's message has no space here either
-            f"{name}requires an integral {what}, found a value of type: {type_name(value)}, "
+            40096,  # MongoDB's message has no space after the name
+            f"{name}requires an integral {description}, found a value of type: {type_name(value)}, "
             f"with value: {value_text(value)}",
         )
     if found < 0:
-        raise MongoError(40097, f"{name} requires a nonnegative {what}, found: {value_text(value)}")
+        raise MongoError(
+            40097, f"{name} requires a nonnegative {description}, found: {value_text(value)}"
+        )
     return found
 
 
 # $trim, $ltrim and $rtrim.
 
 
-def _cut(text: str, characters: str, *, left: bool, right: bool) -> str:
-    """Cut characters off the ends; `str.strip` would look through all of them for each."""
-    chosen = frozenset(characters)
+def _trim(text: str, characters: str, *, left: bool, right: bool) -> str:
+    """Trim characters in linear time; `str.strip` would scan `characters` for each one."""
+    trimmed = frozenset(characters)
     start, end = 0, len(text)
-    while left and start < end and text[start] in chosen:
+    while left and start < end and text[start] in trimmed:
         start += 1
-    while right and start < end and text[end - 1] in chosen:
+    while right and start < end and text[end - 1] in trimmed:
         end -= 1
     return text[start:end]
 
 
-def _trimming(name: str, *, left: bool, right: bool) -> Operator:
-    fields = Named(
+def _trim_operator(name: str, *, left: bool, right: bool) -> Operator:
+    fields = NamedOperands(
         name,
         required=("input",),
         optional=("chars",),
@@ -294,31 +297,31 @@ def _trimming(name: str, *, left: bool, right: bool) -> Operator:
 
     def compile_trim(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_named(spec, ctx, fields)
-        given = operands["input"].evaluate
-        chosen = operands["chars"].evaluate if "chars" in operands else None
+        read_input = operands["input"].evaluate
+        read_chars = operands["chars"].evaluate if "chars" in operands else None
 
         def evaluate(doc: Any, env: Env) -> Any:
-            text = given(doc, env)
+            text = read_input(doc, env)
             if is_nullish(text):
                 return None
             if type(text) is not str:
                 raise _not_string(name, "its input", text, 50699)
-            if chosen is None:
-                return _cut(text, _WHITESPACE, left=left, right=right)
-            characters = chosen(doc, env)
+            if read_chars is None:
+                return _trim(text, _WHITESPACE, left=left, right=right)
+            characters = read_chars(doc, env)
             if is_nullish(characters):
                 return None
             if type(characters) is not str:
                 raise _not_string(name, "'chars'", characters, 50700)
-            return _cut(text, characters, left=left, right=right)
+            return _trim(text, characters, left=left, right=right)
 
         return derive(evaluate, operands.values())
 
     return Operator(compile_trim)
 
 
-def _not_string(name: str, what: str, value: Any, code: int) -> MongoError:
-    requires = "requires its input" if what == "its input" else f"requires {what}"
+def _not_string(name: str, description: str, value: Any, code: int) -> MongoError:
+    requires = "requires its input" if description == "its input" else f"requires {description}"
     return MongoError(
         code,
         f"{name} {requires} to be a string, got {value_text(value)} "
@@ -344,9 +347,9 @@ def _split(text: Any, separator: Any) -> Any:
     return text.split(separator)
 
 
-def _replacing(name: str, count: int) -> Operator:
-    """Return the operator that replaces `count` occurrences, all for -1."""
-    fields = Named(
+def _replace_operator(name: str, count: int) -> Operator:
+    """Build an operator that replaces `count` occurrences, or all of them if `count` is -1."""
+    fields = NamedOperands(
         name,
         required=("input", "find", "replacement"),
         not_object=(51751, "{name} requires an object as an argument, found: {type}"),
@@ -370,8 +373,8 @@ def _replacing(name: str, count: int) -> Operator:
                 )
         if is_nullish(text) or is_nullish(find) or is_nullish(replacement):
             return None
-        places = 1 if count == 1 else text.count(find)
-        check_text_length(len(text) + places * (len(replacement) - len(find)))
+        occurrences = 1 if count == 1 else text.count(find)
+        check_text_length(len(text) + occurrences * (len(replacement) - len(find)))
         return checked_text(text.replace(find, replacement, count))
 
     return named(fields, replace, absent=MISSING)
@@ -381,10 +384,10 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$concat": Operator(_compile_concat),
     "$indexOfBytes": _index_of("$indexOfBytes", (40091, 40092), _index_in_bytes),
     "$indexOfCP": _index_of("$indexOfCP", (40093, 40094), _index_in_code_points),
-    "$ltrim": _trimming("$ltrim", left=True, right=False),
-    "$replaceAll": _replacing("$replaceAll", -1),
-    "$replaceOne": _replacing("$replaceOne", 1),
-    "$rtrim": _trimming("$rtrim", left=False, right=True),
+    "$ltrim": _trim_operator("$ltrim", left=True, right=False),
+    "$replaceAll": _replace_operator("$replaceAll", -1),
+    "$replaceOne": _replace_operator("$replaceOne", 1),
+    "$rtrim": _trim_operator("$rtrim", left=False, right=True),
     "$split": binary("$split", _split),
     "$strLenBytes": _length("$strLenBytes", 34473, bytes_length),
     "$strLenCP": _length("$strLenCP", 34471, len),
@@ -394,5 +397,5 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$substrCP": nary("$substrCP", _substr_cp, 3, 3),
     "$toLower": unary("$toLower", lambda value: to_lower(coerce_to_string(value))),
     "$toUpper": unary("$toUpper", lambda value: to_upper(coerce_to_string(value))),
-    "$trim": _trimming("$trim", left=True, right=True),
+    "$trim": _trim_operator("$trim", left=True, right=True),
 }

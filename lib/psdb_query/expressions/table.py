@@ -1,7 +1,7 @@
-"""Every expression operator MongoDB knows by name, and the family module that holds its row.
+"""The registry of MongoDB's expression operators, with the module that implements each.
 
-None marks a name that MongoDB has, in a version after 8.2, and that is answered with a clear
-error. Rows are sorted by name; a family is imported when an operator of it is first compiled.
+None marks an operator that MongoDB added after 8.2, which PSDB rejects with a clear error. Entries
+are sorted by name. A module is imported when one of its operators is first compiled.
 """
 
 from typing import Final
@@ -191,4 +191,4 @@ SYSTEM_VARIABLES: Final[dict[str, bool]] = {
     "SEARCH_META": False,
     "USER_ROLES": True,
 }
-"""System variables that may be read anywhere, and whether PSDB has them."""
+"""The system variables that any expression may reference, and whether PSDB supports each."""

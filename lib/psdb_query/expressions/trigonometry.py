@@ -1,4 +1,4 @@
-"""Trigonometric operators: doubles through the C library, decimals at 34 digits."""
+"""Trigonometric operators. Doubles use the C library; decimals are computed to 34 digits."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bson.decimal128 import Decimal128
 from psdb_base.errors import MongoError
 from psdb_query import decimal_quad, numeric
 from psdb_query.context import CompileContext, Env
-from psdb_query.describe import shown_double, type_name
+from psdb_query.describe import format_double, type_name
 from psdb_query.expressions.arithmetic import numeric_unary
 from psdb_query.expressions.core import Expr, Operator, compile_args, derive, is_nullish
 
@@ -24,21 +24,21 @@ def _decimal(function: str, *numbers: decimal.Decimal) -> Decimal128:
     return numeric.decimal128(decimal_quad.function(function, *numbers))
 
 
-def _bounded(name: str, least: float, most: float, *, open_ends: bool = False) -> Operator:
-    """Return the operator that takes numbers from `least` to `most` only; NaN gives NaN."""
+def _bounded(name: str, minimum: float, maximum: float, *, open_ends: bool = False) -> Operator:
+    """Build an operator whose domain is `minimum` to `maximum`. NaN returns NaN."""
     function = getattr(math, name)
     left, right = ("(", ")") if open_ends else ("[", "]")
-    bounds = f"{left}{shown_double(least)},{shown_double(most)}{right}"
+    bounds = f"{left}{format_double(minimum)},{format_double(maximum)}{right}"
 
     def apply(value: Any) -> Any:
         double = numeric.to_double(value)
         if double != double:
             return value
         exact = numeric.decimal_of(value) if type(value) is Decimal128 else double
-        inside = least < exact < most if open_ends else least <= exact <= most
+        inside = minimum < exact < maximum if open_ends else minimum <= exact <= maximum
         if not inside:
-            shown = str(value) if type(value) is Decimal128 else shown_double(double)
-            raise MongoError(50989, f"cannot apply ${name} to {shown}, value must be in {bounds}")
+            text = str(value) if type(value) is Decimal128 else format_double(double)
+            raise MongoError(50989, f"cannot apply ${name} to {text}, value must be in {bounds}")
         if type(value) is Decimal128:
             return _decimal(name, numeric.decimal_of(value))
         if name == "atanh" and abs(double) == 1:

@@ -8,9 +8,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
-    NOTHING,
+    EMPTY,
     Expr,
-    Named,
+    NamedOperands,
     Operator,
     check_user_variable,
     compile_expression,
@@ -20,7 +20,7 @@ from psdb_query.expressions.core import (
 from psdb_query.expressions.table import SYSTEM_VARIABLES
 
 _SYSTEM_NAMES: Final = frozenset((*SYSTEM_VARIABLES, "IS_MR", "JS_SCOPE"))
-_LET: Final = Named(
+_LET: Final = NamedOperands(
     "$let",
     required=("vars", "in"),
     not_object=(16874, "$let only supports an object as its argument"),
@@ -51,12 +51,12 @@ def _compile_let(spec: Any, ctx: CompileContext) -> Expr:
         evaluate = _with_current(bound, body)
     else:
         evaluate = _with_variables(bound, body)
-    whole = derive(evaluate, bound.values())
+    bindings = derive(evaluate, bound.values())
     return Expr(
         evaluate,
-        is_constant=whole.is_constant and body.is_constant,
-        paths=whole.paths | body.paths,
-        variables=whole.variables | body.variables.difference(names),
+        is_constant=bindings.is_constant and body.is_constant,
+        paths=bindings.paths | body.paths,
+        variables=bindings.variables | body.variables.difference(names),
     )
 
 
@@ -74,7 +74,7 @@ def _with_variables(bound: dict[str, Expr], body: Expr) -> Any:
 
 
 def _with_current(bound: dict[str, Expr], body: Expr) -> Any:
-    """Evaluate the body with another `$$CURRENT`; the Env then holds what `$$ROOT` was."""
+    """Evaluate the body with `$$CURRENT` rebound, keeping `$$ROOT` in the environment."""
     values = [(name, value.evaluate) for name, value in bound.items() if name != "CURRENT"]
     current = bound["CURRENT"].evaluate
     result = body.evaluate
@@ -92,8 +92,9 @@ def _with_current(bound: dict[str, Expr], body: Expr) -> Any:
 def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any]:
     """Evaluate a command's `let` option into variables for `CompileContext` and `make_env`.
 
-    Each may use those before it. Raises MongoError 9 for a bad name, 4738901 for a
-    constant's, and 4890500 for an expression that reads a document.
+    Each variable may use the earlier ones. Raises FailedToParse (9) for an invalid name,
+    Location4738901 for a system variable, and Location4890500 for an expression that reads a
+    document.
     """
     values: dict[str, Any] = {}
     for name, value in spec.items():
@@ -106,7 +107,7 @@ def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any
             message = f"Invalid 'let' parameter :: caused by :: {error.message}"
             raise MongoError(error.code, message) from None
         expr = compile_expression(value, ctx.binding(*values))
-        if expr.paths != NOTHING:
+        if expr.paths != EMPTY:
             raise MongoError(
                 4890500,
                 "Command let Expression tried to access a field, but this is not allowed because "
@@ -117,7 +118,7 @@ def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any
 
 
 def compile_literal(spec: Any, _ctx: CompileContext) -> Expr:
-    """Take the argument as it is, whatever it looks like."""
+    """Return the argument as a constant, without interpreting it."""
     return constant(spec)
 
 

@@ -1,4 +1,4 @@
-"""How alike two arrays of numbers are: by their angle, their product, or their distance."""
+"""Vector similarity operators: cosine, dot product and Euclidean distance."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ def _cosine(left: Vector, right: Vector) -> float:
 
 
 def _distance(left: Vector, right: Vector) -> float:
-    between = list(map(operator.sub, left, right))
-    return math.sqrt(_dot_product(between, between))
+    difference = list(map(operator.sub, left, right))
+    return math.sqrt(_dot_product(difference, difference))
 
 
 def _vector(name: str, value: Any, which: str, code: int) -> Vector:
@@ -41,7 +41,7 @@ def _vector(name: str, value: Any, which: str, code: int) -> Vector:
 
 
 def _parse(name: str, spec: Any) -> tuple[list[Any], bool]:
-    """Return the two operands, and whether a score is wanted instead of the measure."""
+    """Return the two operands, and whether to return a normalized score."""
     if type(spec) is list:
         spec = {"vectors": spec}
     if type(spec) is not dict:

@@ -1,9 +1,9 @@
-"""Regular expressions with MongoDB's syntax (PCRE) and a hard limit on time.
+"""Regular expression matching with MongoDB's syntax (PCRE) and a hard time limit.
 
-Three engines, the cheapest that is safe: `str.find` for literal text; Python's `re` for plain
-patterns with at most one repetition on texts that are not long (its cost is then bounded); the
-`regex` package, which can be stopped, for everything else. `psdb_query.regex.syntax` translates
-PCRE for both.
+Each pattern uses the cheapest of three engines that is safe for it. Literal patterns use substring
+search. Plain patterns with at most one repetition use Python's `re` on strings of limited length,
+where its cost is bounded. Everything else uses the `regex` package, which supports timeouts.
+`psdb_query.regex.syntax` translates PCRE for both `re` and `regex`.
 """
 
 from __future__ import annotations
@@ -18,41 +18,39 @@ from psdb_query.regex.syntax import expansion, literal_text, prefix_text, repeti
 from psdb_query.steps import spend
 
 TIME_LIMIT_SECONDS: Final = 0.05
-"""How long one match may take on a short text; the loop stands still for as long."""
+"""The time limit for one match on a short string. A match can block the event loop this long."""
 TIME_LIMIT_MORE_SECONDS: Final = 1e-7
-"""Added for each character of the text, up to the longest limit."""
+"""Added to the limit for each character of input, up to `TIME_LIMIT_LONGEST_SECONDS`."""
 TIME_LIMIT_LONGEST_SECONDS: Final = 0.2
 PATTERN_BYTES_MAX: Final = 32_764
 _LIMITED_STEPS: Final = 1000
 _SHORT_PATTERN: Final = 200
 _SHORT_TEXTS: Final = (100_000, 1_000)
-"""Longest text for the quick engine by the number of repetitions in a plain pattern."""
+"""The maximum input length for `re`, indexed by the number of repetitions in the pattern."""
 _OPTIONS: Final = frozenset("imsux")
 _CACHED_PATTERNS: Final = 512
 _CACHED_LARGE_PATTERNS: Final = 4
 _SMALL_PARTS: Final = 1000
 _PART_STEPS: Final = 4
-"""Steps that one part of a pattern counts for: compiling takes time and some 300 bytes."""
+"""Steps charged per node of an expanded pattern, which costs time and about 300 bytes."""
 
 
 class Match(Protocol):
-    """The part of `re.Match` that callers use."""
+    """The subset of `re.Match` that callers use."""
 
     def start(self, group: int = 0, /) -> int:
-        """Index in code points where the group begins, -1 if it took no part."""
+        """Return the group's start in code points, or -1 if it did not participate."""
         ...
 
     def end(self, group: int = 0, /) -> int:
-        """Index in code points behind the group."""
+        """Return the group's end in code points."""
         ...
 
     def group(self, group: int = 0, /) -> Any:
-        """Text of the group, None if it took no part."""
+        """Return the group's text, or None if it did not participate."""
         ...
 
-    def groups(self) -> tuple[Any, ...]:
-        """Texts of all groups."""
-        ...
+    def groups(self) -> tuple[Any, ...]: ...
 
 
 Search: TypeAlias = Callable[[str, int], Match | None]
@@ -60,14 +58,13 @@ Search: TypeAlias = Callable[[str, int], Match | None]
 
 
 class CompiledRegex:
-    """One pattern with its options, compiled.
+    """A compiled pattern with its options.
 
     Args:
-        pattern: The pattern in PCRE's syntax.
-        options: Letters of `imsux`.
+        pattern: The pattern in PCRE syntax.
+        options: Any of the letters `imsux`.
 
-    Raises MongoError 51091 (invalid pattern) or 51108 (invalid option).
-
+    Raises Location51091 for an invalid pattern and Location51108 for an invalid option.
     """
 
     __slots__ = (
@@ -85,20 +82,20 @@ class CompiledRegex:
         self.pattern = pattern
         self.options = options
         self.prefix, self.prefix_is_all = prefix_text(pattern, options)
-        """What every matching text begins with, and whether each such text matches."""
+        """The prefix of every matching string, and whether that prefix guarantees a match."""
         self.literal = literal = literal_text(pattern, options)
-        """The text that it stands for, where it has no operator."""
+        """The literal text of a pattern without operators, otherwise None."""
         self.is_bounded = literal is not None or repetitions(pattern, options) in (0, 1)
-        """Cheap on every text of ordinary length; others may take up to the time limit."""
+        """Whether matching is cheap for inputs of ordinary length. If not, it may time out."""
         search = _compile_find(pattern, options, literal)
-        self._find = _beside_turkish(search) if "i" in options and literal is None else search
+        self._find = _with_turkish_mapping(search) if "i" in options and literal is None else search
         self.test: Callable[[str], bool] = self._tester(literal, search)
-        """Tell whether the pattern is found in a text."""
+        """Return whether the pattern occurs in a string."""
 
     def search(self, text: str, start: int = 0) -> Match | None:
-        """Find the first match at or after `start` (code points).
+        """Find the first match at or after the code point `start`.
 
-        Raises MongoError 51156, as MongoDB does at its match limit, when it takes too long.
+        Raises Location51156 on a timeout, as MongoDB does at its match limit.
         """
         return self._find(text, start)
 
@@ -115,9 +112,9 @@ class CompiledRegex:
 
 
 def compile_regex(pattern: str, options: str = "") -> CompiledRegex:
-    """Compile a pattern, or take it from the cache of the last few hundred.
+    """Compile a pattern, with an LRU cache.
 
-    Of those that are large (up to some 30 MB each) but a few are kept.
+    Large patterns can take about 30 MB each, so they have a separate, much smaller cache.
     """
     if "{" in pattern and expansion(pattern) > _SMALL_PARTS:
         return _compile_large(pattern, options)
@@ -141,12 +138,14 @@ _compile_large: Final = lru_cache(maxsize=_CACHED_LARGE_PATTERNS)(_compile)
 
 
 _TURKISH: Final = str.maketrans("\u0130\u0131", "\u01c0\u01c1")
-"""Python takes the Turkish letters for forms of `i` where case does not count, PCRE does not. So
-they stand as letters without case while a pattern is looked for."""
+"""Maps the Turkish dotted and dotless I to caseless letters during a case-insensitive search.
+
+Python treats them as case variants of `i`, but PCRE does not.
+"""
 
 
-class _MatchIn:
-    """A match in a text that was changed letter by letter."""
+class _TranslatedMatch:
+    """A match in a translated string that returns its groups from the original string."""
 
     def __init__(self, match: Match, text: str) -> None:
         self._match = match
@@ -154,23 +153,21 @@ class _MatchIn:
         self.start, self.end = match.start, match.end
 
     def group(self, group: int = 0, /) -> str | None:
-        """Return the text of a group as it was."""
         start = self.start(group)
         return None if start < 0 else self._text[start : self.end(group)]
 
     def groups(self) -> tuple[str | None, ...]:
-        """Return the texts of all groups as they were."""
         return tuple(self.group(number) for number in range(1, len(self._match.groups()) + 1))
 
 
-def _beside_turkish(search: Search) -> Search:
-    """Return a search that keeps the Turkish letters apart from `i`."""
+def _with_turkish_mapping(search: Search) -> Search:
+    """Wrap a search so that the Turkish dotted and dotless I do not match `i`."""
 
     def find(text: str, start: int) -> Match | None:
         if text.isascii() or not ("\u0130" in text or "\u0131" in text):
             return search(text, start)
         match = search(text.translate(_TURKISH), start)
-        return None if match is None else _MatchIn(match, text)
+        return None if match is None else _TranslatedMatch(match, text)
 
     return find
 
@@ -195,7 +192,7 @@ def _compile_find(
 
 
 def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | None:
-    """Return a plain pattern for the engine without a time limit, and the longest text for it."""
+    """Compile a plain pattern with `re`, which has no timeout, and return its input limit."""
     count = repetitions(pattern, options)
     if len(pattern) > _SHORT_PATTERN or count is None or count >= len(_SHORT_TEXTS):
         return None
@@ -208,7 +205,7 @@ def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | 
 
 @lru_cache(maxsize=_CACHED_PATTERNS)
 def quick_search(pattern: str, options: str) -> tuple[Callable[[str], Any], int]:
-    """Return a search without a frame of Python, and for ASCII texts up to which length it is."""
+    """Return a C-level search function and the maximum length of ASCII input for it, or -1."""
     found = _compile_quick(pattern, options) if pattern.isascii() else None
     return (bool, -1) if found is None else (found[0].search, found[1])
 
@@ -230,10 +227,10 @@ def _compile_limited(pattern: str, options: str) -> Callable[[str, int], Match |
         if letter in options:
             flags |= flag
     try:
-        # PCRE folds case letter by letter: `ß` is not `SS`.
+        # PCRE uses simple case folding, so `ß` does not match `SS`.
         compiled = regex.compile("(?-f)" + translate(pattern, options), flags, cache_pattern=False)
     except regex.error as error:
-        raise _invalid(_explain(error.msg)) from None
+        raise _invalid(_pcre_message(error.msg)) from None
     except (RecursionError, OverflowError, ValueError):
         raise _invalid("regular expression is too complicated") from None
     return _limited(compiled)
@@ -248,22 +245,22 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
             limit = TIME_LIMIT_LONGEST_SECONDS
         spend(_LIMITED_STEPS)
         try:
-            # Without the interpreter's lock: on a thread the event loop goes on meanwhile.
+            # Release the GIL, so that the event loop keeps running if this is a worker thread.
             found: Match | None = search(text, start, timeout=limit, concurrent=True)
         except TimeoutError:
-            raise _gave_up("match limit exceeded: it took too long") from None
+            raise _execution_error("match limit exceeded: it took too long") from None
         except (MemoryError, RecursionError):
-            raise _gave_up("match limit exceeded") from None
+            raise _execution_error("match limit exceeded") from None
         return found
 
     return find
 
 
-def _gave_up(reason: str) -> MongoError:
+def _execution_error(reason: str) -> MongoError:
     return MongoError(51156, f"Error occurred while executing regular expression: {reason}")
 
 
-_EXPLANATIONS: Final[dict[str, str]] = {
+_PCRE_MESSAGES: Final[dict[str, str]] = {
     "bad character range": "range out of order in character class",
     "missing )": "missing closing parenthesis",
     "multiple repeat": "quantifier does not follow a repeatable item",
@@ -274,13 +271,13 @@ _EXPLANATIONS: Final[dict[str, str]] = {
     "unknown extension": "unrecognized character after (? or (?-",
     "unterminated character set": "missing terminating ] for character class",
 }
-"""Beginnings of the engine's messages and what PCRE says."""
+"""PCRE's error messages, by the prefix of the `regex` package's message."""
 
 
-def _explain(message: str) -> str:
-    for beginning, words in _EXPLANATIONS.items():
-        if message.startswith(beginning):
-            return words
+def _pcre_message(message: str) -> str:
+    for message_prefix, pcre_message in _PCRE_MESSAGES.items():
+        if message.startswith(message_prefix):
+            return pcre_message
     return message
 
 

@@ -1,9 +1,9 @@
-r"""PCRE's syntax in terms of Python's engines, and what can be told from a pattern's text.
+r"""Translation of PCRE syntax for Python's regex engines, and static analysis of patterns.
 
-MongoDB compiles patterns as UTF-8 without Unicode properties: `\d`, `\w`, `\s`, `\b` and the
-POSIX classes are ASCII only (unless the pattern begins with `(*UCP)`), while case folding is
-Unicode's. The engines differ in `\z`, `\h`, `\Q…\E`, `(?<name>…)` and the like; `translate`
-rewrites those and leaves the rest alone.
+MongoDB compiles patterns as UTF-8 without Unicode properties: `\d`, `\w`, `\s`, `\b` and the POSIX
+classes match only ASCII (unless the pattern begins with `(*UCP)`), while case folding follows
+Unicode. The engines differ in constructs such as `\z`, `\h`, `\Q...\E` and `(?<name>...)`.
+`translate` rewrites those and leaves the rest unchanged.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _CLASS_ITEMS: Final[dict[str, str]] = {
     "v": r"\x0A-\x0D\x85\u2028\u2029",
     "w": "A-Za-z0-9_",
 }
-"""Escapes that stand for a set of characters, as the inside of a class."""
+"""The character class contents for each escape that denotes a set of characters."""
 
 _POSIX_ITEMS: Final[dict[str, str]] = {
     "alnum": "A-Za-z0-9",
@@ -76,13 +76,13 @@ _ASSERTIONS: Final[dict[str, str]] = {
     "b": f"(?:(?<=[{_WORD}])(?![{_WORD}])|(?<![{_WORD}])(?=[{_WORD}]))",
     "z": r"\Z",
 }
-"""Escapes outside classes that become something else altogether."""
+"""Replacements for escapes that are valid only outside character classes."""
 
 _CONTROL: Final[dict[str, str]] = {"a": "\x07", "e": "\x1b", "f": "\x0c"}
-_KEPT: Final = frozenset("AGKXnrtpPgk")
-"""Escapes outside classes that `regex` knows as PCRE does (`\\k` is rewritten where needed)."""
+_PASS_THROUGH: Final = frozenset("AGKXnrtpPgk")
+r"""Escapes outside classes that mean the same in `regex` and PCRE (`\k` is rewritten first)."""
 
-_UNICODE_KEPT: Final = frozenset("BDSWbdsw")
+_UNICODE_PASS_THROUGH: Final = frozenset("BDSWbdsw")
 _VERBS: Final = re.compile(r"\(\*(UTF8|UTF|UCP|LF|NO_START_OPT|NO_AUTO_POSSESS)\)")
 _HEX: Final = re.compile(r"\{([0-9A-Fa-f]{1,8})\}|([0-9A-Fa-f]{0,2})")
 _OCTAL: Final = re.compile(r"\{([0-7]{1,11})\}")
@@ -91,26 +91,26 @@ _QUOTED_GROUP: Final = re.compile(r"\(\?'(\w+)'")
 _POSIX: Final = re.compile(r"\[:(\^?)([a-z]+):\]")
 
 
-def _fail(reason: str) -> MongoError:
+def _invalid_pattern(reason: str) -> MongoError:
     return MongoError(51091, f"Regular expression is invalid: {reason}")
 
 
 def _check_lookbehind(text: str) -> None:
-    """Refuse an assertion that looks back over a varying number of characters.
+    """Reject a variable-length lookbehind assertion.
 
-    Each alternative may have a length of its own. What Python's own engine does not understand is
-    let through.
+    Each alternative may have a different fixed length. Syntax that Python's `re` cannot parse is
+    accepted.
     """
     try:
         for part in _alternatives(text):
             re.compile(f"(?<={part})")
     except re.error as error:
         if "fixed-width" in error.msg:
-            raise _fail("lookbehind assertion is not fixed length") from None
+            raise _invalid_pattern("lookbehind assertion is not fixed length") from None
 
 
 def _alternatives(text: str) -> list[str]:
-    """Split a translated pattern at the bars that stand outside of groups and classes."""
+    """Split a translated pattern at each `|` outside groups and character classes."""
     parts, depth, start = [], 0, 0
     for token in _GROUPED.finditer(text):
         depth += {"(": 1, ")": -1}.get(token[0], 0)
@@ -124,27 +124,28 @@ _GROUPED: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|[()|]", re.DOTALL)
 
 
 class _Translator:
-    """One pass over a pattern, writing the translation."""
+    """A single-pass translator from PCRE to the syntax of `regex`."""
 
     def __init__(self, pattern: str, *, verbose: bool) -> None:
         self.text = pattern
-        self.at = 0
+        self.offset = 0
         self.out: list[str] = []
         self.verbose = verbose
         self.unicode = False
         self.depth = 0
-        self.behind: list[tuple[int, int]] = []  # open lookbehinds: depth, where their text begins
+        # The group depth and the output position of each open lookbehind.
+        self.lookbehinds: list[tuple[int, int]] = []
 
     def run(self) -> str:
-        while verb := _VERBS.match(self.text, self.at):
+        while verb := _VERBS.match(self.text, self.offset):
             self.unicode = self.unicode or verb[1] == "UCP"
-            self.at = verb.end()
-        while self.at < len(self.text):
+            self.offset = verb.end()
+        while self.offset < len(self.text):
             self.step()
         return "".join(self.out)
 
     def step(self) -> None:
-        letter = self.text[self.at]
+        letter = self.text[self.offset]
         if letter == "\\":
             self.escape()
         elif letter == "[":
@@ -152,39 +153,39 @@ class _Translator:
         elif letter == "(":
             self.group()
         elif letter == "#" and self.verbose:
-            end = self.text.find("\n", self.at)
-            self.at = len(self.text) if end < 0 else end + 1
+            end = self.text.find("\n", self.offset)
+            self.offset = len(self.text) if end < 0 else end + 1
         else:
             if letter == ")":
-                if self.behind and self.behind[-1][0] == self.depth:
-                    _check_lookbehind("".join(self.out[self.behind.pop()[1] :]))
+                if self.lookbehinds and self.lookbehinds[-1][0] == self.depth:
+                    _check_lookbehind("".join(self.out[self.lookbehinds.pop()[1] :]))
                 self.depth -= 1
-            self.at += 1
+            self.offset += 1
             self.out.append(letter)
 
     def group(self) -> None:
         self.depth += 1
         if self.depth > _NESTING_MAX:
-            raise _fail("parentheses are too deeply nested")
-        if self.text.startswith("(?#", self.at):
-            end = self.text.find(")", self.at)
+            raise _invalid_pattern("parentheses are too deeply nested")
+        if self.text.startswith("(?#", self.offset):
+            end = self.text.find(")", self.offset)
             if end < 0:
-                raise _fail("missing ) following (?# comment")
+                raise _invalid_pattern("missing ) following (?# comment")
             self.depth -= 1
-            self.at = end + 1
+            self.offset = end + 1
             return
-        quoted = _QUOTED_GROUP.match(self.text, self.at)
+        quoted = _QUOTED_GROUP.match(self.text, self.offset)
         if quoted:
             self.out.append(f"(?<{quoted[1]}>")
-            self.at = quoted.end()
+            self.offset = quoted.end()
             return
-        if self.text.startswith(("(?<=", "(?<!"), self.at):
-            self.out.append(self.text[self.at : self.at + 4])
-            self.at += 4
-            self.behind.append((self.depth, len(self.out)))
+        if self.text.startswith(("(?<=", "(?<!"), self.offset):
+            self.out.append(self.text[self.offset : self.offset + 4])
+            self.offset += 4
+            self.lookbehinds.append((self.depth, len(self.out)))
             return
         self.out.append("(")
-        self.at += 1
+        self.offset += 1
 
     def literal(self, text: str) -> None:
         for letter in text:
@@ -192,21 +193,21 @@ class _Translator:
             self.out.append(f"\\x{ord(letter):02x}" if special and ord(letter) < 256 else letter)
 
     def quote(self) -> None:
-        end = self.text.find("\\E", self.at)
+        end = self.text.find("\\E", self.offset)
         stop = len(self.text) if end < 0 else end
-        self.literal(self.text[self.at : stop])
-        self.at = stop if end < 0 else end + 2
+        self.literal(self.text[self.offset : stop])
+        self.offset = stop if end < 0 else end + 2
 
     def escape(self) -> None:
-        letter = self.text[self.at + 1 : self.at + 2]
+        letter = self.text[self.offset + 1 : self.offset + 2]
         if not letter:
-            raise _fail("\\ at end of pattern")
-        self.at += 2
+            raise _invalid_pattern("\\ at end of pattern")
+        self.offset += 2
         if letter == "Q":
             self.quote()
         elif letter == "E":
             pass
-        elif self.unicode and letter in _UNICODE_KEPT:
+        elif self.unicode and letter in _UNICODE_PASS_THROUGH:
             self.out.append("\\" + letter)
         elif letter in _CLASS_ITEMS:
             self.out.append(f"[{_CLASS_ITEMS[letter]}]")
@@ -216,71 +217,73 @@ class _Translator:
             self.reference()
         elif letter.isdigit() and letter != "0":
             self.out.append("\\" + letter)
-        elif letter in _KEPT:
+        elif letter in _PASS_THROUGH:
             self.out.append("\\" + letter)
         else:
             self.character(letter)
 
     def reference(self) -> None:
-        found = _REFERENCE.match(self.text, self.at)
+        found = _REFERENCE.match(self.text, self.offset)
         if not found:
-            raise _fail("\\k is not followed by a braced, angle-bracketed, or quoted name")
-        self.at = found.end()
+            raise _invalid_pattern(
+                "\\k is not followed by a braced, angle-bracketed, or quoted name"
+            )
+        self.offset = found.end()
         self.out.append(f"(?P={found[1] or found[2] or found[3]})")
 
     def character(self, letter: str) -> None:
-        """Write the one character that an escape stands for."""
+        """Emit the single character that an escape denotes."""
         if letter in _CONTROL:
             self.literal(_CONTROL[letter])
         elif letter == "c":
-            control = self.text[self.at : self.at + 1]
+            control = self.text[self.offset : self.offset + 1]
             if not control:
-                raise _fail("\\c at end of pattern")
-            self.at += 1
+                raise _invalid_pattern("\\c at end of pattern")
+            self.offset += 1
             self.literal(chr(ord(control.upper()) ^ 64))
         elif letter == "x":
-            found = _HEX.match(self.text, self.at)
+            found = _HEX.match(self.text, self.offset)
             digits = (found[1] or found[2]) if found else ""
-            self.at = found.end() if found else self.at
+            self.offset = found.end() if found else self.offset
             self.code_point(int(digits or "0", 16))
         elif letter == "o":
-            found = _OCTAL.match(self.text, self.at)
+            found = _OCTAL.match(self.text, self.offset)
             if not found:
-                raise _fail("missing opening brace after \\o")
-            self.at = found.end()
+                raise _invalid_pattern("missing opening brace after \\o")
+            self.offset = found.end()
             self.code_point(int(found[1], 8))
         elif letter == "0":
-            end = self.at
-            while end < self.at + 2 and self.text[end : end + 1] in tuple("01234567"):
+            end = self.offset
+            while end < self.offset + 2 and self.text[end : end + 1] in tuple("01234567"):
                 end += 1
-            digits = self.text[self.at : end]
-            self.at = end
+            digits = self.text[self.offset : end]
+            self.offset = end
             self.code_point(int(digits or "0", 8))
         elif letter.isascii() and letter.isalpha():
-            raise _fail("unrecognized character follows \\")
+            raise _invalid_pattern("unrecognized character follows \\")
         else:
             self.out.append(re.escape(letter))
 
     def code_point(self, number: int) -> None:
         if number > 0x10FFFF or 0xD800 <= number <= 0xDFFF:
-            raise _fail("character code point value in \\x{} or \\o{} is too large")
+            raise _invalid_pattern("character code point value in \\x{} or \\o{} is too large")
         self.out.append(f"\\U{number:08X}" if number > 0xFF else f"\\x{number:02x}")
 
     def character_class(self) -> None:
-        """Rewrite a class: escapes spelt out, and set operators of `regex` made literal."""
-        self.at += 1
+        """Translate a class, expanding escapes and escaping the set operators of `regex`."""
+        self.offset += 1
         self.out.append("[")
-        if self.text.startswith("^", self.at):
+        if self.text.startswith("^", self.offset):
             self.out.append("^")
-            self.at += 1
-        if self.text.startswith("]", self.at):
+            self.offset += 1
+        if self.text.startswith("]", self.offset):
             self.out.append("\\]")
-            self.at += 1
+            self.offset += 1
         while True:
-            letter = self.text[self.at : self.at + 1]
+            letter = self.text[self.offset : self.offset + 1]
             if not letter:
-                raise _fail("missing terminating ] for character class")
-            self.at += 1
+                raise _invalid_pattern("missing terminating ] for character class")
+            self.offset += 1
             if letter == "]":
                 self.out.append("]")
                 return
@@ -290,16 +293,16 @@ class _Translator:
         if letter == "\\":
             self.class_escape()
         elif letter == "[":
-            posix = _POSIX.match(self.text, self.at - 1)
+            posix = _POSIX.match(self.text, self.offset - 1)
             if not posix:
                 self.out.append("\\[")
                 return
             items = _POSIX_NEGATED if posix[1] else _POSIX_ITEMS
             if posix[2] not in items:
-                raise _fail("unknown POSIX class name")
-            self.at = posix.end()
+                raise _invalid_pattern("unknown POSIX class name")
+            self.offset = posix.end()
             self.out.append(items[posix[2]])
-        elif letter == "-" and self.text[self.at : self.at + 1] not in ("-", ""):
+        elif letter == "-" and self.text[self.offset : self.offset + 1] not in ("-", ""):
             self.out.append("-")
         else:
             self.literal_in_class(letter)
@@ -308,10 +311,10 @@ class _Translator:
         self.out.append("\\" + letter if letter in "-&~|[#" else letter)
 
     def class_escape(self) -> None:
-        letter = self.text[self.at : self.at + 1]
+        letter = self.text[self.offset : self.offset + 1]
         if not letter:
-            raise _fail("\\ at end of pattern")
-        self.at += 1
+            raise _invalid_pattern("\\ at end of pattern")
+        self.offset += 1
         if letter == "b":
             self.out.append("\\x08")
         elif letter == "Q":
@@ -325,22 +328,22 @@ class _Translator:
         elif letter in "nrtpP":
             self.out.append("\\" + letter)
         elif letter.isdigit():
-            self.at -= 1
+            self.offset -= 1
             self.character("0")
         else:
             self.character(letter)
 
 
 def translate(pattern: str, options: str) -> str:
-    """Rewrite a PCRE pattern for `regex` (V1); MongoError 51091 for what PCRE refuses."""
+    """Translate a PCRE pattern for `regex` (V1). Raises Location51091 if PCRE rejects it."""
     return _Translator(pattern, verbose="x" in options).run()
 
 
 def expansion(pattern: str) -> int:
-    """Return how many parts a pattern has when its counted repetitions are written out.
+    """Return the size of a pattern after its counted repetitions are unrolled.
 
-    The engine writes them out, so `((a{999}){999}){999}` would take all memory. MongoError 51091
-    for more than it is given, and for a count that PCRE refuses.
+    The engine unrolls them, so `((a{999}){999}){999}` would exhaust memory. Raises Location51091 if
+    the size exceeds the limit or a count is too large for PCRE.
     """
     if "{" not in pattern:
         return len(pattern)
@@ -360,7 +363,7 @@ def expansion(pattern: str) -> int:
             last = 1
             totals[-1] += 1
         if totals[-1] > _EXPANSION_MAX:
-            raise _fail("regular expression is too large")
+            raise _invalid_pattern("regular expression is too large")
     return sum(totals)
 
 
@@ -374,12 +377,12 @@ _COUNT_MAX: Final = 65_535
 
 def _count(digits: str) -> int:
     if len(digits) > 9 or int(digits or 0) > _COUNT_MAX:
-        raise _fail("number too big in {} quantifier")
+        raise _invalid_pattern("number too big in {} quantifier")
     return int(digits or 0)
 
 
 def literal_text(pattern: str, options: str) -> str | None:
-    """Return the text that a pattern without any operator stands for, None if it has one."""
+    """Return the literal text of a pattern without operators, otherwise None."""
     if "i" in options or "x" in options:
         return None
     text, rest = _leading_literal(pattern)
@@ -387,10 +390,10 @@ def literal_text(pattern: str, options: str) -> str | None:
 
 
 def prefix_text(pattern: str, options: str) -> tuple[str, bool]:
-    r"""Return what every match of an anchored pattern begins with (`^ab.*` gives `ab`).
+    """Return the literal prefix of an anchored pattern (`ab` for `^ab.*`), or "" if unknown.
 
-    The second value tells that each text with that beginning matches, so that an index range is
-    exact. The prefix is empty where there is none to be told.
+    The second result is whether every string with that prefix matches, which makes an index range
+    exact.
     """
     if "i" in options or "m" in options or "x" in options or "|" in pattern:
         return "", False
@@ -407,41 +410,41 @@ def prefix_text(pattern: str, options: str) -> tuple[str, bool]:
 
 
 def _leading_literal(pattern: str) -> tuple[str, int]:
-    r"""Return the literal text a pattern begins with, and where it ends (`\Q…\E` included)."""
+    r"""Return a pattern's leading literal text, including `\Q...\E`, and its end offset."""
     out: list[str] = []
-    at = 0
-    while at < len(pattern):
-        letter = pattern[at]
+    offset = 0
+    while offset < len(pattern):
+        letter = pattern[offset]
         if letter == "\\":
-            following = pattern[at + 1 : at + 2]
+            following = pattern[offset + 1 : offset + 2]
             if following == "Q":
-                end = pattern.find("\\E", at + 2)
+                end = pattern.find("\\E", offset + 2)
                 stop = len(pattern) if end < 0 else end
-                quoted = pattern[at + 2 : stop]
-                behind = stop if end < 0 else end + 2
-                if not quoted and behind < len(pattern):
+                quoted = pattern[offset + 2 : stop]
+                after_quote = stop if end < 0 else end + 2
+                if not quoted and after_quote < len(pattern):
                     break
                 out.append(quoted)
-                at = behind
+                offset = after_quote
                 continue
             if not following or following.isalnum() or following == "_":
                 break
             out.append(following)
-            at += 2
+            offset += 2
         elif letter in _META:
             break
         else:
             out.append(letter)
-            at += 1
-    return "".join(out), at
+            offset += 1
+    return "".join(out), offset
 
 
 def repetitions(pattern: str, options: str) -> int | None:
-    """Count the repetitions in a plain pattern; None for one that is not plain.
+    """Count the repetitions in a plain pattern. Return None if the pattern is not plain.
 
-    A plain pattern has no group, alternative or reference in it, so that at each place of a text
-    an engine without memory takes at most `length ** repetitions` steps. Only what both engines
-    understand alike is let through.
+    A plain pattern has no groups, alternatives or backreferences, so a backtracking engine takes at
+    most `length ** repetitions` steps at each position. Only syntax that `re` and `regex` interpret
+    identically counts as plain.
     """
     if "x" in options or "m" in options or "s" in options:
         return None

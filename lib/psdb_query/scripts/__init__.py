@@ -1,1 +1,1 @@
-"""JavaScript as the query language sees it: values on their way to scripts and back."""
+"""Support for server-side JavaScript: conversion of values to and from the script worker."""

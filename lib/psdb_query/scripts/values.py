@@ -1,9 +1,9 @@
-"""BSON values to and from the JSON that the script process speaks.
+"""Conversion between BSON values and the JSON protocol of the script worker process.
 
-What JSON can say stands as it is; other values are `{"$": kind, …}`, one letter a kind, as
-`lib/psdb_base/script_worker/prelude.js` reads and writes them. Going out to a script a plain integer
-is an int32 (a double that is whole is marked); coming back a plain number is a double, as
-numbers of JavaScript are.
+Values that JSON can represent are passed unchanged. Others are tagged objects `{"$": kind, ...}`
+with a one-letter kind, as `lib/psdb_world/script_worker/prelude.js` reads and writes them. In
+values sent to a script, a plain integer is an int32, and an integral double is tagged. In values
+returned from a script, every plain number is a double, like all JavaScript numbers.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _INT32: Final = range(-(2**31), 2**31)
 
 
 def to_script(value: Any) -> Any:
-    """Return what stands for a value in JSON."""
+    """Convert a BSON value to the worker's JSON form."""
     kind = type(value)
     if kind is str or kind is bool or value is None:
         return value
@@ -43,39 +43,39 @@ def to_script(value: Any) -> Any:
         return {name: to_script(field) for name, field in value.items()}
     if kind is list:
         return [to_script(item) for item in value]
-    return _TO[kind](value)
+    return _ENCODERS[kind](value)
 
 
-def _int(value: int) -> Any:
+def _encode_int(value: int) -> Any:
     return value if value in _INT32 else {"$": "l", "v": str(value)}
 
 
-def _double(value: float) -> Any:
+def _encode_double(value: float) -> Any:
     if value == value and not value.is_integer() and abs(value) < _WHOLE_MAX:
         return value
-    return {"$": "d", "v": _spelled(value)}
+    return {"$": "d", "v": _double_literal(value)}
 
 
-def _spelled(value: float) -> str:
+def _double_literal(value: float) -> str:
     text = repr(value)
     return {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}.get(text, text)
 
 
-def _binary(value: bytes) -> Any:
+def _encode_binary(value: bytes) -> Any:
     subtype = value.subtype if isinstance(value, Binary) else 0
     return {"$": "b", "s": subtype, "v": base64.b64encode(value).decode()}
 
 
-def _regex(value: Any) -> Any:
+def _encode_regex(value: Any) -> Any:
     pattern, options = regex_options(value)
-    return {"$": "r", "v": pattern, "o": "".join(one for one in options if one in "imsu")}
+    return {"$": "r", "v": pattern, "o": "".join(letter for letter in options if letter in "imsu")}
 
 
-_TO: Final[dict[type, Callable[[Any], Any]]] = {
-    bytes: _binary,
-    float: _double,
-    int: _int,
-    Binary: _binary,
+_ENCODERS: Final[dict[type, Callable[[Any], Any]]] = {
+    bytes: _encode_binary,
+    float: _encode_double,
+    int: _encode_int,
+    Binary: _encode_binary,
     DBPointer: lambda v: {"$": "p", "c": v.namespace, "v": str(v.id)},
     DatetimeMS: lambda v: {"$": "t", "v": int(v)},
     Decimal128: lambda v: {"$": "n", "v": str(v)},
@@ -85,8 +85,8 @@ _TO: Final[dict[type, Callable[[Any], Any]]] = {
     MinKey: lambda _v: {"$": "x", "v": -1},
     Missing: lambda _v: {"$": "u"},
     ObjectId: lambda v: {"$": "o", "v": str(v)},
-    RawRegex: _regex,
-    Regex: _regex,
+    RawRegex: _encode_regex,
+    Regex: _encode_regex,
     Symbol: lambda v: v.name,
     Timestamp: lambda v: {"$": "s", "t": v.time, "i": v.inc},
     Undefined: lambda _v: {"$": "u"},
@@ -94,24 +94,24 @@ _TO: Final[dict[type, Callable[[Any], Any]]] = {
 
 
 def from_script(value: Any) -> Any:
-    """Return the BSON value that a script's JSON stands for."""
+    """Convert the worker's JSON form to a BSON value."""
     kind = type(value)
     if kind is int:
         return float(value)
     if kind is dict:
         if "$" in value:
-            return _FROM[value["$"]](value)
+            return _DECODERS[value["$"]](value)
         return {name: from_script(field) for name, field in value.items()}
     if kind is list:
         return [from_script(item) for item in value]
     return value
 
 
-def _map(value: Any) -> Any:
+def _decode_object(value: Any) -> Any:
     return dict(zip(value["k"], map(from_script, value["v"]), strict=True))
 
 
-def _date(value: Any) -> DatetimeMS:
+def _decode_date(value: Any) -> DatetimeMS:
     if value["v"] == "NaN":
         raise MongoError(Code.JS_INTERPRETER_FAILURE, "RangeError: invalid date")
     return DatetimeMS(int(float(value["v"])))
@@ -126,7 +126,7 @@ _FLAGS: Final = {
 }
 
 
-def _pattern(value: Any) -> Any:
+def _decode_regex(value: Any) -> Any:
     flags = 0
     for letter, flag in _FLAGS.items():
         if letter in value["o"]:
@@ -134,24 +134,24 @@ def _pattern(value: Any) -> Any:
     return Regex(value["v"], flags)
 
 
-def _subtyped(value: Any) -> Any:
+def _decode_binary(value: Any) -> Any:
     data = base64.b64decode(value["v"])
     return data if value["s"] == 0 else Binary(data, value["s"])
 
 
-_FROM: Final[dict[str, Callable[[Any], Any]]] = {
-    "b": _subtyped,
+_DECODERS: Final[dict[str, Callable[[Any], Any]]] = {
+    "b": _decode_binary,
     "c": lambda v: JavaScript(v["v"]),
     "d": lambda v: float(v["v"]),
     "i": lambda v: int(v["v"]),
     "l": lambda v: Int64(v["v"]),
-    "m": _map,
+    "m": _decode_object,
     "n": lambda v: Decimal128(v["v"]),
     "o": lambda v: ObjectId(v["v"]),
     "p": lambda v: DBPointer(v["c"], ObjectId(v["v"])),
-    "r": _pattern,
+    "r": _decode_regex,
     "s": lambda v: Timestamp(int(v["t"]), int(v["i"])),
-    "t": _date,
+    "t": _decode_date,
     "u": lambda _v: UNDEFINED,
     "x": lambda v: MaxKey() if v["v"] > 0 else MinKey(),
 }

@@ -1,1 +1,1 @@
-"""Window functions: what `$setWindowFields` computes over the neighbours of each document."""
+"""The window functions of `$setWindowFields`."""

@@ -1,4 +1,4 @@
-"""Window bounds: by documents, by value, by time; and the windows of a sorted partition."""
+"""Window bounds (by position, value or time) and the window of each row in a partition."""
 
 from __future__ import annotations
 
@@ -24,18 +24,17 @@ UNBOUNDED: Final = "unbounded"
 CURRENT: Final = "current"
 
 Window: TypeAlias = tuple[int, int] | None
-"""First position and the one behind the last; None for an empty window."""
+"""A half-open range of positions, or None for an empty window."""
 
 
 class Bounds(Struct, frozen=True):
-    """The bounds of a window: each `UNBOUNDED`, `CURRENT`, or a number.
+    """The bounds of a window. Each is `UNBOUNDED`, `CURRENT` or a number.
 
     Args:
-        lower: Where the window begins.
-        upper: Where it ends (included).
-        by_range: The numbers are differences of the sort value, not of positions.
-        unit: Unit of time of those differences, for dates.
-
+        lower: The inclusive lower bound.
+        upper: The inclusive upper bound.
+        by_range: Whether the numbers are offsets from the sort value instead of the position.
+        unit: The time unit of those offsets, if the sort values are dates.
     """
 
     lower: Any = UNBOUNDED
@@ -44,9 +43,9 @@ class Bounds(Struct, frozen=True):
     unit: str | None = None
 
     def windows(self, count: int, sort_values: Sequence[Any]) -> Iterator[Window]:
-        """Give the window of each position of a partition; both ends never go back.
+        """Yield the window of each position in a partition. Neither end ever moves backward.
 
-        `sort_values` are read only if `by_range`.
+        `sort_values` is used only if `by_range` is set.
         """
         if self.by_range:
             return self._by_range(count, sort_values)
@@ -55,21 +54,21 @@ class Bounds(Struct, frozen=True):
     def _by_position(self, count: int) -> Iterator[Window]:
         lower = _offset(self.lower)
         upper = _offset(self.upper)
-        for at in range(count):
-            first = 0 if lower is None else max(0, at + lower)
-            end = count if upper is None else min(count, at + upper + 1)
+        for position in range(count):
+            first = 0 if lower is None else max(0, position + lower)
+            end = count if upper is None else min(count, position + upper + 1)
             yield (first, end) if first < end else None
 
     def _by_range(self, count: int, values: Sequence[Any]) -> Iterator[Window]:
         keys = [order.key(value) for value in values]
         first = end = 0
-        for at in range(count):
-            base = values[at]
+        for position in range(count):
+            base = values[position]
             self._check(base)
             if self.lower == UNBOUNDED:
                 first = 0
             elif self.lower == CURRENT:
-                first = at
+                first = position
             else:
                 threshold = order.key(self._moved(base, self.lower))
                 while first < count and keys[first] < threshold:
@@ -77,7 +76,7 @@ class Bounds(Struct, frozen=True):
             if self.upper == UNBOUNDED:
                 end = count
             elif self.upper == CURRENT:
-                end = at + 1
+                end = position + 1
             else:
                 threshold = order.key(self._moved(base, self.upper))
                 while end < count and keys[end] <= threshold:
@@ -116,7 +115,7 @@ class Bounds(Struct, frozen=True):
             )
 
 
-WHOLE: Final = Bounds()
+WHOLE_PARTITION: Final = Bounds()
 """The whole partition."""
 
 
@@ -126,50 +125,50 @@ def _offset(bound: Any) -> int | None:
     return 0 if bound == CURRENT else int(bound)
 
 
-def failed(message: str) -> MongoError:
-    """Return a FailedToParse error."""
+def parse_error(message: str) -> MongoError:
+    """Return a FailedToParse (9) error."""
     return MongoError(Code.FAILED_TO_PARSE, message)
 
 
 def parse_bounds(spec: Any, sorter: Sorter | None, ctx: CompileContext) -> Bounds:
     """Parse a `window`: `{documents: […]}`, or `{range: […], unit?}`, or `{}`."""
     if type(spec) is not dict:
-        raise failed("'window' field must be an object")
+        raise parse_error("'window' field must be an object")
     if "documents" in spec and "range" in spec:
-        raise failed("Window bounds can specify either 'documents' or 'unit', not both.")
+        raise parse_error("Window bounds can specify either 'documents' or 'unit', not both.")
     if "range" in spec:
         return _parse_range(spec, sorter, ctx)
     if "unit" in spec:
-        raise failed("Window bounds can only specify 'unit' with range-based bounds.")
+        raise parse_error("Window bounds can only specify 'unit' with range-based bounds.")
     if "documents" in spec:
         return _parse_documents(spec, sorter, ctx)
     if spec:
-        raise failed(
+        raise parse_error(
             "'window' field can only contain 'documents' as the only argument or 'range' with an "
             "optional 'unit' field"
         )
-    return WHOLE
+    return WHOLE_PARTITION
 
 
 def _pair(name: str, value: Any) -> tuple[Any, Any]:
     if type(value) is not list or len(value) != 2:
-        raise failed(f"Window bounds must be a 2-element array: {name}: {text_of(value)}")
+        raise parse_error(f"Window bounds must be a 2-element array: {name}: {text_of(value)}")
     return value[0], value[1]
 
 
 def _parse_documents(spec: Document, sorter: Sorter | None, ctx: CompileContext) -> Bounds:
     if len(spec) != 1:
-        raise failed("'window' field that specifies documents cannot have other fields")
+        raise parse_error("'window' field that specifies documents cannot have other fields")
 
     def check(value: Any) -> int:
         number = numeric.as_int32(value)
         if number is None:
-            raise failed("Numeric document-based bounds must be an integer")
+            raise parse_error("Numeric document-based bounds must be an integer")
         return number
 
     lower, upper = _pair("documents", spec["documents"])
     bounds = Bounds(_bound(lower, ctx, check), _bound(upper, ctx, check))
-    _check_forward(bounds)
+    _check_bound_order(bounds)
     if sorter is None and not bounds.lower == bounds.upper == UNBOUNDED:
         raise MongoError(5339901, "Document-based bounds require a sortBy")
     return bounds
@@ -179,24 +178,26 @@ def _parse_range(spec: Document, sorter: Sorter | None, ctx: CompileContext) -> 
     unit = spec.get("unit")
     if "unit" in spec:
         if len(spec) != 2:
-            raise failed(
+            raise parse_error(
                 "'window' field that specifies unit cannot have other fields besides 'range'"
             )
         if type(unit) is not str:
-            raise failed("'unit' must be a string")
+            raise parse_error("'unit' must be a string")
     elif len(spec) != 1:
-        raise failed("'window' field that specifies range cannot have other fields besides 'unit'")
+        raise parse_error(
+            "'window' field that specifies range cannot have other fields besides 'unit'"
+        )
 
     def check(value: Any) -> Any:
         if unit is not None and numeric.as_int32(value) is None:
-            raise failed("With 'unit', range-based bounds must be an integer")
+            raise parse_error("With 'unit', range-based bounds must be an integer")
         if not numeric.is_number(value):
-            raise failed("Range-based bounds expression must be a number")
+            raise parse_error("Range-based bounds expression must be a number")
         return value
 
     lower, upper = _pair("range", spec["range"])
     bounds = Bounds(_bound(lower, ctx, check), _bound(upper, ctx, check), by_range=True, unit=unit)
-    _check_forward(bounds)
+    _check_bound_order(bounds)
     if unit is not None:
         check_unit(unit)
     if sorter is None or len(sorter.parts) != 1:
@@ -211,15 +212,15 @@ def _parse_range(spec: Document, sorter: Sorter | None, ctx: CompileContext) -> 
 def _bound(value: Any, ctx: CompileContext, check: Callable[[Any], Any]) -> Any:
     if type(value) is str and not value.startswith("$"):
         if value not in (UNBOUNDED, CURRENT):
-            raise failed("Window bounds must be 'unbounded', 'current', or a number.")
+            raise parse_error("Window bounds must be 'unbounded', 'current', or a number.")
         return value
     expr = compile_expression(value, ctx)
     if not expr.is_constant:
-        raise failed("Window bounds expression must be a constant.")
+        raise parse_error("Window bounds expression must be a constant.")
     return check(expr.value)
 
 
-def _check_forward(bounds: Bounds) -> None:
+def _check_bound_order(bounds: Bounds) -> None:
     lower = 0 if bounds.lower == CURRENT else bounds.lower
     upper = 0 if bounds.upper == CURRENT else bounds.upper
     if UNBOUNDED in (lower, upper):

@@ -1,4 +1,4 @@
-"""`$covariancePop` and `$covarianceSamp`: the online method, forwards and backwards."""
+"""`$covariancePop` and `$covarianceSamp`, by an online algorithm that supports removal."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 from bson.decimal128 import Decimal128
 
 from psdb_query import numeric
-from psdb_query.windows.sliding import AvgSliding, Sliding, SumSliding
+from psdb_query.windows.sliding import AvgWindow, SumWindow, WindowState
 
 
 def _is_pair(value: Any) -> bool:
@@ -19,58 +19,59 @@ def _is_pair(value: Any) -> bool:
     )
 
 
-def _special(pair: list[Any]) -> Any:
-    """Return what a pair with an infinity or NaN adds to the sum; None for a finite pair."""
+def _non_finite_term(pair: list[Any]) -> Any:
+    """Return the contribution of a pair with an infinity or NaN, or None if it is finite."""
     if all(numeric.is_finite(value) for value in pair):
         return None
     found = [numeric.to_double(value) for value in pair]
     infinite = [value for value in found if value - value != 0 and value == value]
-    bad = any(value != value for value in found) or len(dict.fromkeys(infinite)) > 1
-    total = float("nan") if bad else infinite[0]
+    is_nan = any(value != value for value in found) or len(dict.fromkeys(infinite)) > 1
+    total = float("nan") if is_nan else infinite[0]
     if any(type(value) is Decimal128 for value in pair):
         return Decimal128(str(total))
     return total
 
 
-class CovarianceSliding(Sliding):
-    """The covariance of pairs of numbers; what is no such pair does not count."""
+class CovarianceWindow(WindowState):
+    """The covariance of pairs of numbers. Other values are ignored.
 
-    __slots__ = ("_count", "_mean_x", "_mean_y", "_missing", "_products")
+    `ddof` (delta degrees of freedom) is 0 for a population and 1 for a sample.
+    """
 
-    def __init__(self, missing: int) -> None:
-        self._missing = missing
+    __slots__ = ("_count", "_ddof", "_mean_x", "_mean_y", "_products")
+
+    def __init__(self, ddof: int) -> None:
+        self._ddof = ddof
         self._reset()
 
     def _reset(self) -> None:
         self._count = 0
-        self._mean_x = AvgSliding()
-        self._mean_y = AvgSliding()
-        self._products = SumSliding()
+        self._mean_x = AvgWindow()
+        self._mean_y = AvgWindow()
+        self._products = SumWindow()
 
     def add(self, value: Any) -> None:
-        """Add a pair."""
         if not _is_pair(value):
             return
-        special = _special(value)
-        if special is not None:
-            self._products.add(special)
+        non_finite = _non_finite_term(value)
+        if non_finite is not None:
+            self._products.add(non_finite)
             return
         x, y = value
         self._count += 1
         mean = self._mean_x.average()
-        from_mean = numeric.subtract(x, 0 if mean is None else mean)
+        x_deviation = numeric.subtract(x, 0 if mean is None else mean)
         self._mean_x.add(x)
         self._mean_y.add(y)
-        rest = numeric.subtract(y, self._mean_y.average())
-        self._products.add(numeric.multiply(from_mean, rest))
+        y_deviation = numeric.subtract(y, self._mean_y.average())
+        self._products.add(numeric.multiply(x_deviation, y_deviation))
 
     def remove(self, value: Any) -> None:
-        """Take a pair out."""
         if not _is_pair(value):
             return
-        special = _special(value)
-        if special is not None:
-            self._products.remove(special)
+        non_finite = _non_finite_term(value)
+        if non_finite is not None:
+            self._products.remove(non_finite)
             return
         self._count -= 1
         if not self._count:
@@ -78,22 +79,22 @@ class CovarianceSliding(Sliding):
             return
         x, y = value
         self._mean_x.remove(x)
-        from_mean = numeric.subtract(x, self._mean_x.average())
-        rest = numeric.subtract(y, self._mean_y.average())
-        self._products.remove(numeric.multiply(from_mean, rest))
+        x_deviation = numeric.subtract(x, self._mean_x.average())
+        y_deviation = numeric.subtract(y, self._mean_y.average())
+        self._products.remove(numeric.multiply(x_deviation, y_deviation))
         self._mean_y.remove(y)
 
     def _reset_finite(self) -> None:
-        special = self._products.result()
+        non_finite = self._products.result()
         self._reset()
-        if numeric.is_number(special) and _special([special, 0]) is not None:
-            self._products.add(special)
+        if numeric.is_number(non_finite) and _non_finite_term([non_finite, 0]) is not None:
+            self._products.add(non_finite)
 
     def result(self) -> Any:
-        """Return the covariance; null if there are too few pairs."""
-        if self._count == 1 and not self._missing:
+        """Return the covariance, or null if there are too few pairs."""
+        if self._count == 1 and not self._ddof:
             return 0.0
-        count = self._count - self._missing
+        count = self._count - self._ddof
         if count <= 0:
             return None
         total = self._products.result()

@@ -1,4 +1,4 @@
-"""`$rank`, `$denseRank`, `$documentNumber` and `$shift`: by position in the partition."""
+"""Positional window functions: `$rank`, `$denseRank`, `$documentNumber` and `$shift`."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from psdb_query.accumulators.core import values_of
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import compile_expression
 from psdb_query.numeric import as_int32, whole
-from psdb_query.windows.bounds import failed
+from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Compute, Partition, WindowContext, WindowFunction
 
 
 def _rank(_column: list[Any], partition: Partition) -> Iterator[Any]:
     rank, last = 0, None
-    for at, key in enumerate(partition.sort_keys, 1):
+    for position, key in enumerate(partition.sort_keys, 1):
         if key != last:
-            rank, last = at, key
+            rank, last = position, key
         yield whole(rank)
 
 
@@ -32,8 +32,8 @@ def _dense_rank(_column: list[Any], partition: Partition) -> Iterator[Any]:
 
 
 def _number(_column: list[Any], partition: Partition) -> Iterator[Any]:
-    for at in range(1, partition.count + 1):
-        yield whole(at)
+    for position in range(1, partition.count + 1):
+        yield whole(position)
 
 
 def _ranking(compute: Compute) -> Callable[[Any, WindowContext], WindowFunction]:
@@ -55,33 +55,33 @@ def _ranking(compute: Compute) -> Callable[[Any, WindowContext], WindowFunction]
 
 def _parse_shift(argument: Any, context: WindowContext) -> WindowFunction:
     if "window" in context.others:
-        raise failed("$shift does not accept a 'window' field")
+        raise parse_error("$shift does not accept a 'window' field")
     context.check_no_others("Window function found an unknown argument: {field}")
     if type(argument) is not dict:
-        raise failed("Argument to $shift must be an object")
+        raise parse_error("Argument to $shift must be an object")
     for name in argument:
         if name not in ("by", "default", "output"):
-            raise failed("Unknown argument in $shift")
+            raise parse_error("Unknown argument in $shift")
     default = compile_expression(argument.get("default"), context.expressions)
     if not default.is_constant:
-        raise failed("'$shift:default' expression must yield a constant value.")
+        raise parse_error("'$shift:default' expression must yield a constant value.")
     if "output" not in argument:
-        raise failed("$shift requires an 'output' expression.")
+        raise parse_error("$shift requires an 'output' expression.")
     if "by" not in argument:
-        raise failed("$shift requires 'by' as an integer value.")
+        raise parse_error("$shift requires 'by' as an integer value.")
     by = as_int32(argument["by"])
     if by is None:
-        raise failed(
+        raise parse_error(
             f"'$shift:by' field must be an integer, but found  by: {text_of(argument['by'])}"
         )
     if context.sorter is None:
-        raise failed("'$shift' requires a sortBy")
+        raise parse_error("'$shift' requires a sortBy")
     operand = compile_expression(argument["output"], context.expressions)
     offset: int = by
 
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
-        for at in range(offset, partition.count + offset):
-            value = column[at] if 0 <= at < partition.count else MISSING
+        for position in range(offset, partition.count + offset):
+            value = column[position] if 0 <= position < partition.count else MISSING
             yield default.value if value is MISSING else value
 
     return WindowFunction(values_of(operand), compute, operand.paths)

@@ -1,4 +1,4 @@
-"""`$minMaxScaler`: where a value lies between the least and the greatest of its window."""
+"""`$minMaxScaler`, which normalizes a value between the minimum and maximum of its window."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from psdb_query.accumulators.core import values_of
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import compile_expression
 from psdb_query.stages.specs import check_object, wrong_type
-from psdb_query.windows.bounds import failed
+from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Partition, WindowContext, WindowFunction
-from psdb_query.windows.sliding import ExtremeSliding, slide
+from psdb_query.windows.sliding import ExtremeWindow, slide
 
 _PATH: Final = "root.$minMaxScaler"
 
 
 def _scale(argument: Document, context: WindowContext) -> tuple[Any, Any]:
-    """Return what the least and the greatest value become."""
+    """Parse the output range: the values to which the minimum and the maximum are mapped."""
     if ("min" in argument) != ("max" in argument):
-        raise failed(
+        raise parse_error(
             "Only one of 'min' and 'max' were specified as an argument to $minMaxScaler. Neither "
             "or both must be specified"
         )
@@ -32,19 +32,21 @@ def _scale(argument: Document, context: WindowContext) -> tuple[Any, Any]:
     for name, default in (("min", 0), ("max", 1)):
         end = compile_expression(argument.get(name, default), context.expressions)
         if not end.is_constant or not numeric.is_number(end.value):
-            raise failed(f"'{name}' argument to $minMaxScaler must be a constant number")
+            raise parse_error(f"'{name}' argument to $minMaxScaler must be a constant number")
         ends.append(end.value)
     low, high = ends
     if order.key(high) <= order.key(low):
-        raise failed("the 'max' must be strictly greater than 'min', as arguments to $minMaxScaler")
+        raise parse_error(
+            "the 'max' must be strictly greater than 'min', as arguments to $minMaxScaler"
+        )
     return low, high
 
 
-def _scaled(low: Any, high: Any, value: Any, least: Any, greatest: Any) -> Any:
-    span = numeric.subtract(greatest, least)
+def _scaled(low: Any, high: Any, value: Any, minimum: Any, maximum: Any) -> Any:
+    span = numeric.subtract(maximum, minimum)
     if order.key(span) == order.key(0):
         return low
-    share = numeric.divide(numeric.subtract(value, least), span)
+    share = numeric.divide(numeric.subtract(value, minimum), span)
     return numeric.add(numeric.multiply(share, numeric.subtract(high, low)), low)
 
 
@@ -55,7 +57,7 @@ def _parse(argument: Any, context: WindowContext) -> WindowFunction:
     bounds = context.bounds()
     for bound, sign in ((bounds.lower, 1), (bounds.upper, -1)):
         if numeric.is_number(bound) and sign * numeric.to_double(bound) > 0:
-            raise failed("The window of $minMaxScaler must include the current document")
+            raise parse_error("The window of $minMaxScaler must include the current document")
     scaled = partial(_scaled, *_scale(argument, context))
     operand = compile_expression(argument["input"], context.expressions)
 
@@ -67,11 +69,11 @@ def _parse(argument: Any, context: WindowContext) -> WindowFunction:
                     "'input' argument to $minMaxScaler must evaluate to a numeric type, got: "
                     f"{type_name(value)}",
                 )
-        least, greatest = (
-            slide(column, partition.windows(bounds), partial(ExtremeSliding, sign, None))
+        minimum, maximum = (
+            slide(column, partition.windows(bounds), partial(ExtremeWindow, sign, None))
             for sign in (1, -1)
         )
-        return map(scaled, column, least, greatest)
+        return map(scaled, column, minimum, maximum)
 
     return WindowFunction(
         values_of(operand), compute, operand.paths, wants_sort_values=bounds.by_range

@@ -1,7 +1,7 @@
-"""States over a window that moves: values come in at its end and leave at its beginning.
+"""Removable aggregate states for sliding windows.
 
-`add` and `remove` are called in the same order of values, so a state may be a queue. Sums stay
-exact for integers; doubles are kept as a double and a second one for what rounding lost.
+Values are removed in the order in which they were added, so a state can be a queue. Integer sums
+are exact. Sums of doubles are compensated: a second double holds the rounding error.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ from psdb_query.numeric import (
 from psdb_query.windows.bounds import Window
 
 
-class Sliding(ABC):
-    """A state to which values are added and from which the oldest are removed."""
+class WindowState(ABC):
+    """An aggregate state that supports removing its oldest value."""
 
     __slots__ = ()
 
     @abstractmethod
     def add(self, value: Any) -> None:
-        """Take a value in at the end."""
+        """Add a value at the end of the window."""
 
     @abstractmethod
     def remove(self, value: Any) -> None:
-        """Drop the oldest value, which is this one."""
+        """Remove the oldest value, which the caller passes again."""
 
     @abstractmethod
     def result(self) -> Any:
-        """Return the result of what is in the window."""
+        """Return the aggregate of the current window."""
 
 
 def slide(
-    values: list[Any], windows: Iterator[Window], new: Callable[[], Sliding]
+    values: list[Any], windows: Iterator[Window], new: Callable[[], WindowState]
 ) -> Iterator[Any]:
-    """Give the result of each window; windows move forward only."""
+    """Yield the aggregate of each window. Windows must only move forward."""
     state = new()
     empty = new()
     first = end = 0
@@ -86,8 +86,8 @@ def slide(
         yield result
 
 
-class Growing(Sliding):
-    """An accumulator's state, for windows that nothing leaves."""
+class NonRemovableWindow(WindowState):
+    """Adapts an accumulator state to windows from which values are never removed."""
 
     __slots__ = ("_state",)
 
@@ -95,27 +95,24 @@ class Growing(Sliding):
         self._state = state
 
     def add(self, value: Any) -> None:
-        """Add a value."""
         self._state.add(value)
 
     def remove(self, value: Any) -> None:
-        """Never be called."""
         raise AssertionError(value)
 
     def result(self) -> Any:
-        """Return the accumulator's result so far."""
         return self._state.finish()
 
 
 def two_sum(a: float, b: float) -> tuple[float, float]:
-    """Return the sum of two doubles, and what rounding took from it."""
+    """Return the sum of two doubles and its rounding error."""
     total = a + b
     part = total - a
     return total, (a - (total - part)) + (b - part)
 
 
 class DoubleDouble:
-    """A sum of doubles with twice their precision; infinities and NaN are counted apart."""
+    """A compensated sum of doubles. Infinities and NaNs are counted separately."""
 
     __slots__ = ("_high", "_low", "_nan", "_negative", "_positive")
 
@@ -127,9 +124,9 @@ class DoubleDouble:
         self._negative = 0
 
     def add(self, value: float, sign: int = 1) -> None:
-        """Add a double, or (`sign` -1) take one out again."""
+        """Add a double, or remove it if `sign` is -1."""
         if value - value != 0:
-            self._count_special(value, sign)
+            self._count_non_finite(value, sign)
             return
         value *= sign
         high = self._high + value
@@ -137,7 +134,7 @@ class DoubleDouble:
         self._low += (self._high - (high - part)) + (value - part)
         self._high = high
 
-    def _count_special(self, value: float, sign: int) -> None:
+    def _count_non_finite(self, value: float, sign: int) -> None:
         if value != value:
             self._nan += sign
         elif value > 0:
@@ -146,24 +143,22 @@ class DoubleDouble:
             self._negative += sign
 
     def value(self) -> float:
-        """Return the sum as a double."""
         if self._nan or (self._positive and self._negative):
             return math.nan
         if self._positive or self._negative:
             return math.inf if self._positive else -math.inf
         found = self._high + self._low
-        return found if found == found else self._high  # beyond all doubles
+        return found if found == found else self._high  # the sum overflowed
 
     def exact(self) -> decimal.Decimal:
-        """Return the sum as a decimal."""
         value = self.value()
         if value - value != 0:
             return decimal.Decimal(value)
         return CONTEXT.add(decimal.Decimal(self._high), decimal.Decimal(self._low))
 
 
-class SumSliding(Sliding):
-    """`$sum`; a `narrow` one gives longs as ints where they fit."""
+class SumWindow(WindowState):
+    """`$sum`. If `narrow` is set, a long result that fits in 32 bits is returned as an int."""
 
     __slots__ = ("_counts", "_decimals", "_doubles", "_infinite", "_integer", "_narrow")
 
@@ -176,11 +171,9 @@ class SumSliding(Sliding):
         self._decimals = decimal.Decimal(0)
 
     def add(self, value: Any) -> None:
-        """Add a number."""
         self._change(value, 1)
 
     def remove(self, value: Any) -> None:
-        """Take a number out."""
         self._change(value, -1)
 
     def _change(self, value: Any, sign: int) -> None:
@@ -205,7 +198,7 @@ class SumSliding(Sliding):
 
     @property
     def count(self) -> int:
-        """How many numbers there are."""
+        """The count of numbers in the window."""
         return sum(self._counts)
 
     def result(self) -> Any:
@@ -229,7 +222,7 @@ class SumSliding(Sliding):
         return total + self._integer if self._integer else total
 
     def average(self) -> Any:
-        """Return the average, null of nothing."""
+        """Return the average, or null if the window has no numbers."""
         count = self.count
         if not count:
             return None
@@ -238,18 +231,17 @@ class SumSliding(Sliding):
         return self._double() / count
 
 
-class AvgSliding(SumSliding):
+class AvgWindow(SumWindow):
     """`$avg`."""
 
     __slots__ = ()
 
     def result(self) -> Any:
-        """Return the average."""
         return self.average()
 
 
-class ExtremeSliding(Sliding):
-    """`$min` (`sign` 1) and `$max` (`sign` -1): a queue of the values that may still win."""
+class ExtremeWindow(WindowState):
+    """`$min` (`sign` 1) and `$max` (`sign` -1), using a monotonic queue."""
 
     __slots__ = ("_added", "_collation", "_queue", "_removed", "_sign")
 
@@ -261,7 +253,6 @@ class ExtremeSliding(Sliding):
         self._removed = 0
 
     def add(self, value: Any) -> None:
-        """Drop what this value beats."""
         self._added += 1
         if is_nullish(value):
             return
@@ -270,27 +261,24 @@ class ExtremeSliding(Sliding):
             queue.pop()
         queue.append((self._added, value))
 
-    def remove(self, value: Any) -> None:  # noqa: ARG002 -- the oldest, whichever it is
-        """Drop the oldest value, if it is still in the queue."""
+    def remove(self, value: Any) -> None:  # noqa: ARG002 -- always the oldest
         self._removed += 1
         if self._queue and self._queue[0][0] <= self._removed:
             self._queue.popleft()
 
     def result(self) -> Any:
-        """Return the extreme, null of nothing."""
         return self._queue[0][1] if self._queue else None
 
 
-class RankedSliding(Sliding):
-    """Values in the order of a key: `$minN`, `$maxN`, `$topN`, `$bottomN` and the like.
+class RankedWindow(WindowState):
+    """A window kept sorted by key, for `$minN`, `$maxN` and the `$top` and `$bottom` families.
 
     Args:
-        key: Value → key; None for values that do not count.
-        output: Value → what is given out for it.
-        n: How many are given out.
-        last: The last ones of the order, not the first.
-        single: One is given out by itself, null if there is none.
-
+        key: Maps a value to its sort key, or to None if the value is ignored.
+        output: Maps a value to its output.
+        n: The number of outputs.
+        last: Whether to take the last entries in sort order instead of the first.
+        single: Whether to return one output (or null) instead of an array.
     """
 
     __slots__ = ("_added", "_entries", "_key", "_last", "_n", "_output", "_removed", "_single")
@@ -314,22 +302,20 @@ class RankedSliding(Sliding):
         self._removed = 0
 
     def add(self, value: Any) -> None:
-        """Insert it where it belongs; equals keep their order."""
+        """Insert a value in key order. Equal keys stay in insertion order."""
         self._added += 1
         key = self._key(value)
         if key is not None:
             insort(self._entries, (key, self._added, value), key=itemgetter(0, 1))
 
     def remove(self, value: Any) -> None:
-        """Find the oldest among its equals."""
         self._removed += 1
         key = self._key(value)
         if key is not None:
-            at = bisect_left(self._entries, (key, self._removed), key=itemgetter(0, 1))
-            del self._entries[at]
+            position = bisect_left(self._entries, (key, self._removed), key=itemgetter(0, 1))
+            del self._entries[position]
 
     def result(self) -> Any:
-        """Return the outputs."""
         chosen = self._entries[-self._n :] if self._last else self._entries[: self._n]
         outputs = [self._output(entry[2]) for entry in chosen]
         if self._single:
@@ -337,19 +323,18 @@ class RankedSliding(Sliding):
         return outputs
 
 
-class QuantileSliding(Sliding):
+class QuantileWindow(WindowState):
     """`$percentile` and `$median`: the numbers of the window, sorted."""
 
-    __slots__ = ("_nans", "_single", "_sorted", "_wanted")
+    __slots__ = ("_fractions", "_nans", "_single", "_sorted")
 
-    def __init__(self, wanted: list[float], *, single: bool) -> None:
-        self._wanted = wanted
+    def __init__(self, fractions: list[float], *, single: bool) -> None:
+        self._fractions = fractions
         self._single = single
         self._sorted: list[float] = []
         self._nans = 0
 
     def add(self, value: Any) -> None:
-        """Insert a number."""
         if type(value) in RANKS:
             number = to_double(value)
             if number != number:
@@ -358,7 +343,6 @@ class QuantileSliding(Sliding):
                 insort(self._sorted, number)
 
     def remove(self, value: Any) -> None:
-        """Drop a number."""
         if type(value) in RANKS:
             number = to_double(value)
             if number != number:
@@ -367,13 +351,13 @@ class QuantileSliding(Sliding):
                 del self._sorted[bisect_left(self._sorted, number)]
 
     def result(self) -> Any:
-        """Return the percentiles, NaN before all numbers."""
+        """Return the percentiles, with NaN sorted before all other numbers."""
         values = [math.nan] * self._nans + self._sorted if self._nans else self._sorted
-        found = [discrete_percentile(values, p) if values else None for p in self._wanted]
+        found = [discrete_percentile(values, p) if values else None for p in self._fractions]
         return found[0] if self._single else found
 
 
-class PushSliding(Sliding):
+class PushWindow(WindowState):
     """`$push`."""
 
     __slots__ = ("_queue",)
@@ -382,21 +366,18 @@ class PushSliding(Sliding):
         self._queue: deque[Any] = deque()
 
     def add(self, value: Any) -> None:
-        """Append what is there."""
         if value is not MISSING:
             self._queue.append(value)
 
     def remove(self, value: Any) -> None:
-        """Drop the oldest."""
         if value is not MISSING:
             self._queue.popleft()
 
     def result(self) -> Any:
-        """Return the values."""
         return list(self._queue)
 
 
-class EndsSliding(Sliding):
+class FirstLastWindow(WindowState):
     """`$firstN` and `$lastN`; missing values count as null."""
 
     __slots__ = ("_last", "_n", "_queue")
@@ -407,23 +388,20 @@ class EndsSliding(Sliding):
         self._queue: deque[Any] = deque()
 
     def add(self, value: Any) -> None:
-        """Append it."""
         self._queue.append(null_if_missing(value))
 
-    def remove(self, value: Any) -> None:  # noqa: ARG002 -- the oldest, whichever it is
-        """Drop the oldest."""
+    def remove(self, value: Any) -> None:  # noqa: ARG002 -- always the oldest
         self._queue.popleft()
 
     def result(self) -> Any:
-        """Return the first or last values."""
         queue, n = self._queue, self._n
         if self._last:
-            return [queue[at] for at in range(max(0, len(queue) - n), len(queue))]
-        return [queue[at] for at in range(min(n, len(queue)))]
+            return [queue[position] for position in range(max(0, len(queue) - n), len(queue))]
+        return [queue[position] for position in range(min(n, len(queue)))]
 
 
-class SetSliding(Sliding):
-    """`$addToSet`: values by key, with how often they are there."""
+class SetWindow(WindowState):
+    """`$addToSet`, as a multiset with a count for each distinct value."""
 
     __slots__ = ("_collation", "_counts", "_values")
 
@@ -433,7 +411,6 @@ class SetSliding(Sliding):
         self._counts: dict[Any, int] = {}
 
     def add(self, value: Any) -> None:
-        """Count it in."""
         if value is MISSING:
             return
         key = key_of(value, self._collation)
@@ -444,7 +421,6 @@ class SetSliding(Sliding):
             self._values[key] = value
 
     def remove(self, value: Any) -> None:
-        """Count it out."""
         if value is MISSING:
             return
         key = key_of(value, self._collation)
@@ -453,86 +429,82 @@ class SetSliding(Sliding):
             del self._counts[key], self._values[key]
 
     def result(self) -> Any:
-        """Return the values."""
         return list(self._values.values())
 
 
-class ElementsSliding(Sliding):
-    """`$concatArrays` and `$setUnion`: the elements of arrays, in a state of their own."""
+class ElementsWindow(WindowState):
+    """`$concatArrays` and `$setUnion`, which pass each array element to an inner state."""
 
     __slots__ = ("_inner",)
 
-    def __init__(self, inner: Sliding) -> None:
+    def __init__(self, inner: WindowState) -> None:
         self._inner = inner
 
     def add(self, value: Any) -> None:
-        """Add each element."""
         for element in value:
             self._inner.add(element)
 
     def remove(self, value: Any) -> None:
-        """Remove each element."""
         for element in value:
             self._inner.remove(element)
 
     def result(self) -> Any:
-        """Return what the state has."""
         return self._inner.result()
 
 
-class DeviationSliding(Sliding):
-    """`$stdDevPop` and `$stdDevSamp` where numbers leave the window.
+class DeviationWindow(WindowState):
+    """`$stdDevPop` and `$stdDevSamp` for windows with a moving lower bound.
 
-    The sum of squared differences is brought up to date with each number, step by step as in
-    MongoDB, so that the last digits are the same.
+    The sum of squared differences is updated incrementally with the same operations as in MongoDB,
+    so that the last digits agree. `ddof` is 0 for a population and 1 for a sample.
     """
 
-    __slots__ = ("_count", "_missing", "_rest", "_special", "_squares", "_total")
+    __slots__ = ("_count", "_ddof", "_error", "_non_finite", "_squares", "_total")
 
-    def __init__(self, missing: int) -> None:
-        self._missing = missing
-        self._special = 0
+    def __init__(self, ddof: int) -> None:
+        self._ddof = ddof
+        self._non_finite = 0
         self._reset()
 
     def _reset(self) -> None:
         self._count = 0
-        self._total = SumSliding()
-        self._squares = self._rest = 0.0
+        self._total = SumWindow()
+        self._squares = self._error = 0.0
 
     def add(self, value: Any) -> None:
-        """Add a number."""
         self._change(value, 1)
 
     def remove(self, value: Any) -> None:
-        """Take a number out."""
         self._change(value, -1)
 
     def _change(self, value: Any, sign: int) -> None:
         if type(value) not in RANKS:
             return
         if not is_finite(value):
-            self._special += sign
+            self._non_finite += sign
         elif self._count + sign == 0:
             self._reset()
         else:
             if self._count:
-                off = self._count * to_double(value) - to_double(self._total.result())
-                self._add_square(sign * off * off / ((self._count + sign) * self._count))
+                deviation = self._count * to_double(value) - to_double(self._total.result())
+                self._add_square(
+                    sign * deviation * deviation / ((self._count + sign) * self._count)
+                )
             self._count += sign
             (self._total.add if sign > 0 else self._total.remove)(value)
 
     def _add_square(self, value: float) -> None:
-        """Add with twice the precision; what is left over counts from the next time on."""
-        value, rest = two_sum(value, self._rest)
+        """Add a term with compensation. The rounding error is carried into the next addition."""
+        value, rest = two_sum(value, self._error)
         self._squares, value = two_sum(self._squares, value)
-        self._rest = value + rest
+        self._error = value + rest
 
     def result(self) -> Any:
-        """Return the deviation; null if there are too few numbers or one is not finite."""
-        count = self._count - self._missing
-        if self._special or count <= 0:
+        """Return the deviation, or null if there are too few numbers or one is not finite."""
+        count = self._count - self._ddof
+        if self._non_finite or count <= 0:
             return None
         if self._squares < 0 or self._count == 1:
-            self._squares = self._rest = 0.0
+            self._squares = self._error = 0.0
             return 0
         return math.sqrt(self._squares / count)

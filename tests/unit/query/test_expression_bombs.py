@@ -140,5 +140,7 @@ def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
 def test_very_long_arrays_are_sorted_as_others_are() -> None:
     array = [(number * 7919) % 1000 for number in range(steps.LONG_ARRAY + 10)]
     for descending in (False, True):
-        found = steps.ordered(array, lambda number: bytes([number // 10]), descending=descending)
+        found = steps.sorted_counted(
+            array, lambda number: bytes([number // 10]), descending=descending
+        )
         assert found == sorted(array, key=lambda number: number // 10, reverse=descending)

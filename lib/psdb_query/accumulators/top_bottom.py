@@ -1,7 +1,6 @@
-"""`$top`, `$topN`, `$bottom`, `$bottomN`: by a sort order of their own.
+"""`$top`, `$topN`, `$bottom` and `$bottomN`, which select values by their own sort order.
 
-Among equals `$top` prefers documents that come earlier, `$bottom` those that come later, as if
-the group were sorted (stably) and cut.
+On ties `$top` prefers earlier documents and `$bottom` later ones, as after a stable sort.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from typing import Any, Final
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.accumulators.core import Accumulator, State, StateColumn, null_if_missing
-from psdb_query.accumulators.counted import n_of_group
+from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import Expr, compile_expression
@@ -22,66 +21,62 @@ from psdb_query.sorting import Sorter, compile_sort
 _KEY: Final = itemgetter(0)
 
 
-class Ranked(State):
-    """The first (or last) `n` by sort key; values are pairs of key and output."""
+class TopBottomState(State):
+    """The first (or last) `n` entries by sort key. Each entry is a `[key, output]` pair."""
 
-    __slots__ = ("_found", "_last", "_n", "_single")
+    __slots__ = ("_entries", "_last", "_n", "_single")
 
     def __init__(self, n: int, *, last: bool, single: bool) -> None:
         self._n = n
         self._last = last
         self._single = single
-        self._found: list[list[Any]] = []
+        self._entries: list[list[Any]] = []
 
     def add(self, value: Any) -> None:
-        """Keep it for now."""
-        found = self._found
-        if self._n == 1 and found:
+        entries = self._entries
+        if self._n == 1 and entries:
             key = value[0]
-            if key >= found[0][0] if self._last else key < found[0][0]:
-                found[0] = value
+            if key >= entries[0][0] if self._last else key < entries[0][0]:
+                entries[0] = value
             return
-        found.append(value)
-        if len(found) > 2 * self._n + 64:
-            self._cut()
+        entries.append(value)
+        if len(entries) > 2 * self._n + 64:
+            self._trim()
 
-    def _cut(self) -> None:
-        self._found.sort(key=_KEY)
+    def _trim(self) -> None:
+        self._entries.sort(key=_KEY)
         if self._last:
-            del self._found[: -self._n]
+            del self._entries[: -self._n]
         else:
-            del self._found[self._n :]
+            del self._entries[self._n :]
 
     def finish(self) -> Any:
-        """Return the outputs in order, or the only one (null if there is none)."""
-        self._cut()
-        outputs = [output for _, output in self._found]
+        """Return the outputs in order, or for `$top` and `$bottom` the single output or null."""
+        self._trim()
+        outputs = [output for _, output in self._entries]
         if self._single:
             return outputs[0] if outputs else None
         return outputs
 
     def partial(self) -> Any:
-        """Return pairs of key and output."""
-        self._cut()
-        return [list(pair) for pair in self._found]
+        self._trim()
+        return [list(pair) for pair in self._entries]
 
     def merge(self, partial: Any) -> None:
-        """Add others."""
-        self._found += [[bytes(key), output] for key, output in partial]
-        self._cut()
+        self._entries += [[bytes(key), output] for key, output in partial]
+        self._trim()
 
     @property
     def size_bytes(self) -> int:
-        """Estimate."""
-        return 200 * len(self._found)
+        return 200 * len(self._entries)
 
 
-def _parse(name: str, argument: Any, *, counted: bool) -> dict[str, Any]:
+def _parse(name: str, argument: Any, *, has_n: bool) -> dict[str, Any]:
     if type(argument) is not dict:
         raise MongoError(
             5788001, f"specification must be an object; found {name}: {text_of(argument)}"
         )
-    allowed = ("n", "output", "sortBy") if counted else ("output", "sortBy")
+    allowed = ("n", "output", "sortBy") if has_n else ("output", "sortBy")
     for field in argument:
         if field not in allowed:
             raise MongoError(5788002, f"Unknown argument to {name} '{field}'")
@@ -89,8 +84,11 @@ def _parse(name: str, argument: Any, *, counted: bool) -> dict[str, Any]:
         if field in allowed and field not in argument:
             raise MongoError(code, f"Missing value for '{field}'")
     order = argument["sortBy"]
-    if type(order) is list:  # as a document it has its positions as names
-        return {**argument, "sortBy": {str(at): value for at, value in enumerate(order)}}
+    if type(order) is list:  # treat an array as a document keyed by position
+        return {
+            **argument,
+            "sortBy": {str(position): value for position, value in enumerate(order)},
+        }
     if type(order) is not dict:
         raise MongoError(10065, "invalid parameter: expected an object (sortBy)")
     return argument
@@ -105,17 +103,15 @@ def _values(sorter: Sorter, output: Expr) -> Callable[[list[Document], Env], lis
     return values
 
 
-def _ranked(
-    name: str, *, last: bool, counted: bool
-) -> Callable[[Any, CompileContext], Accumulator]:
+def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileContext], Accumulator]:
     def compile_ranked(argument: Any, ctx: CompileContext) -> Accumulator:
-        spec = _parse(name, argument, counted=counted)
-        count = n_of_group(compile_expression(spec["n"], ctx)) if counted else lambda _group: 1
+        spec = _parse(name, argument, has_n=has_n)
+        count = n_of_group(compile_expression(spec["n"], ctx)) if has_n else lambda _group: 1
         sorter = compile_sort(spec["sortBy"], ctx)
         output = compile_expression(spec["output"], ctx)
 
         def new(group: Any = None) -> State:
-            return Ranked(count(group), last=last, single=not counted)
+            return TopBottomState(count(group), last=last, single=not has_n)
 
         keys = Expr(
             lambda doc, env: [sorter.key(doc, env), null_if_missing(output.evaluate(doc, env))],
@@ -128,8 +124,8 @@ def _ranked(
 
 
 ACCUMULATORS: Final = {
-    "$bottom": _ranked("$bottom", last=True, counted=False),
-    "$bottomN": _ranked("$bottomN", last=True, counted=True),
-    "$top": _ranked("$top", last=False, counted=False),
-    "$topN": _ranked("$topN", last=False, counted=True),
+    "$bottom": _ranked("$bottom", last=True, has_n=False),
+    "$bottomN": _ranked("$bottomN", last=True, has_n=True),
+    "$top": _ranked("$top", last=False, has_n=False),
+    "$topN": _ranked("$topN", last=False, has_n=True),
 }

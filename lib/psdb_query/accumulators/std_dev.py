@@ -1,4 +1,4 @@
-"""`$stdDevPop` and `$stdDevSamp`: Welford's method; what is no number does not count."""
+"""`$stdDevPop` and `$stdDevSamp`, by Welford's method. Non-numeric values are ignored."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ from psdb_query.numeric import is_number, to_double
 
 
 class Deviation(State):
-    """Count, mean, and sum of squared differences from the mean."""
+    """The count, the mean and the sum of squared differences from the mean.
 
-    __slots__ = ("_count", "_mean", "_missing", "_squares")
+    `ddof` (delta degrees of freedom) is 0 for a population and 1 for a sample.
+    """
 
-    def __init__(self, missing: int) -> None:
-        self._missing = missing
+    __slots__ = ("_count", "_ddof", "_mean", "_squares")
+
+    def __init__(self, ddof: int) -> None:
+        self._ddof = ddof
         self._count = 0
         self._mean = 0.0
         self._squares = 0.0
 
     def add(self, value: Any) -> None:
-        """Add a number."""
         if not is_number(value):
             return
         number = to_double(value)
@@ -36,18 +38,16 @@ class Deviation(State):
         self._squares += difference * (number - self._mean)
 
     def finish(self) -> Any:
-        """Return the deviation; null if there are too few numbers."""
-        count = self._count - self._missing
+        """Return the standard deviation, or null if there are too few numbers."""
+        count = self._count - self._ddof
         if count <= 0:
             return None
         return math.sqrt(self._squares / count) if self._squares >= 0 else math.nan
 
     def partial(self) -> Any:
-        """Return squares, mean, count."""
         return [self._squares, self._mean, Int64(self._count)]
 
     def merge(self, partial: Any) -> None:
-        """Join two sets of numbers."""
         squares, mean, count = partial
         if not count:
             return
@@ -61,15 +61,12 @@ class Deviation(State):
         self._count = total
 
 
-def _deviation(name: str, missing: int) -> Callable[[Any, CompileContext], Accumulator]:
+def _deviation(name: str, ddof: int) -> Callable[[Any, CompileContext], Accumulator]:
     def compile_deviation(argument: Any, ctx: CompileContext) -> Accumulator:
         operand = compile_expression(argument, ctx)
         values = values_of(operand)
         return Accumulator(
-            name,
-            argument,
-            lambda: StateColumn(lambda _group: Deviation(missing), values),
-            (operand,),
+            name, argument, lambda: StateColumn(lambda _group: Deviation(ddof), values), (operand,)
         )
 
     return compile_deviation

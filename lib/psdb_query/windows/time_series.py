@@ -1,4 +1,4 @@
-"""`$derivative`, `$integral`, `$expMovingAvg`, `$linearFill`, `$locf`: values along a sort."""
+"""Time series functions: `$derivative`, `$integral`, `$expMovingAvg`, `$linearFill`, `$locf`."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from psdb_query.accumulators.core import values_of
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression, is_nullish
 from psdb_query.stages.time_units import MILLISECONDS, check_unit
-from psdb_query.windows.bounds import failed
+from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Partition, WindowContext, WindowFunction
-from psdb_query.windows.sliding import Sliding, SumSliding, slide
+from psdb_query.windows.sliding import SumWindow, WindowState, slide
 
 _UNEXPECTED: Final = "{name} got unexpected argument: {field}"
 
@@ -40,20 +40,20 @@ def subtract(left: Any, right: Any) -> Any:
 
 
 def _check_sort(context: WindowContext) -> None:
-    """Check what `$derivative` and `$integral` demand of the sort."""
+    """Validate the `sortBy` of `$derivative` and `$integral`."""
     if context.sorter is None:
-        raise failed(f"{context.name} requires a sortBy")
+        raise parse_error(f"{context.name} requires a sortBy")
     if len(context.sorter.parts) != 1:
-        raise failed(f"{context.name} requires a non-compound sortBy")
+        raise parse_error(f"{context.name} requires a non-compound sortBy")
     if context.sorter.parts[0].meta is not None:
-        raise failed(f"{context.name} requires a non-expression sortBy")
+        raise parse_error(f"{context.name} requires a non-expression sortBy")
 
 
 def _input_and_unit(argument: Any, context: WindowContext) -> tuple[Expr, int | None]:
     """Return the argument's expression and its unit in milliseconds."""
     name = context.name
     if type(argument) is not dict:
-        raise failed(
+        raise parse_error(
             f"{name} expects an object, but got a {type_name(argument)}: {name}: "
             f"{text_of(argument)}"
         )
@@ -61,15 +61,15 @@ def _input_and_unit(argument: Any, context: WindowContext) -> tuple[Expr, int | 
     for field, value in argument.items():
         if field == "unit":
             if type(value) is not str:
-                raise failed(f"'unit' must be a string, but got {type_name(value)}")
+                raise parse_error(f"'unit' must be a string, but got {type_name(value)}")
             check_unit(value)
             if value not in MILLISECONDS:
                 raise MongoError(5490710, "unit must be 'week' or smaller")
             unit = MILLISECONDS[value]
         elif field != "input":
-            raise failed(f"{name} got unexpected argument: {field}")
+            raise parse_error(f"{name} got unexpected argument: {field}")
     if "input" not in argument:
-        raise failed(f"{name} requires an 'input' expression")
+        raise parse_error(f"{name} requires an 'input' expression")
     return compile_expression(argument["input"], context.expressions), unit
 
 
@@ -81,7 +81,7 @@ def _parse_derivative(argument: Any, context: WindowContext) -> WindowFunction:
     bounds = context.bounds(_UNEXPECTED)
     operand, unit = _input_and_unit(argument, context)
     if "window" not in context.others:
-        raise failed("$derivative requires explicit window bounds")
+        raise parse_error("$derivative requires explicit window bounds")
 
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
         times = partition.sort_values
@@ -121,15 +121,15 @@ def _slope(start: Any, end: Any, low: Any, high: Any, unit: int | None) -> Any:
 # $integral
 
 
-class _IntegralSliding(Sliding):
-    """The sum of the trapezoids between neighbours."""
+class _IntegralWindow(WindowState):
+    """The state of `$integral`, by the trapezoidal rule."""
 
     __slots__ = ("_nans", "_points", "_total", "_unit")
 
     def __init__(self, unit: int | None) -> None:
         self._unit = unit
         self._points: deque[tuple[Any, Any]] = deque()
-        self._total = SumSliding()
+        self._total = SumWindow()
         self._nans = 0
 
     def add(self, value: Any) -> None:
@@ -173,9 +173,9 @@ class _IntegralSliding(Sliding):
 
 
 def _has_nan(point: tuple[Any, Any]) -> bool:
-    for one in point:
-        if type(one) is float or type(one) is Decimal128:
-            number = numeric.to_double(one)
+    for coordinate in point:
+        if type(coordinate) is float or type(coordinate) is Decimal128:
+            number = numeric.to_double(coordinate)
             if number != number:
                 return True
     return False
@@ -196,7 +196,7 @@ def _parse_integral(argument: Any, context: WindowContext) -> WindowFunction:
 
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
         points = list(zip(partition.sort_values, column, strict=True))
-        return slide(points, partition.windows(bounds), lambda: _IntegralSliding(unit))
+        return slide(points, partition.windows(bounds), lambda: _IntegralWindow(unit))
 
     return WindowFunction(values_of(operand), compute, operand.paths, wants_sort_values=True)
 
@@ -206,21 +206,21 @@ def _parse_integral(argument: Any, context: WindowContext) -> WindowFunction:
 
 def _parse_moving(argument: Any, context: WindowContext) -> WindowFunction:
     if context.others or type(argument) is not dict:
-        raise failed("$expMovingAvg must have exactly one argument that is an object")
+        raise parse_error("$expMovingAvg must have exactly one argument that is an object")
     if len(argument) != 2 or "input" not in argument:
-        raise failed(
+        raise parse_error(
             "$expMovingAvg sub object must have exactly two fields: An 'input' field, and either "
             "an 'N' field or an 'alpha' field"
         )
     if context.sorter is None:
-        raise failed("$expMovingAvg requires an explicit 'sortBy'")
+        raise parse_error("$expMovingAvg requires an explicit 'sortBy'")
     operand = compile_expression(argument["input"], context.expressions)
     if "N" in argument:
         alpha = _alpha_of_n(argument["N"])
     elif "alpha" in argument:
         alpha = _alpha(argument["alpha"])
     else:
-        raise failed(
+        raise parse_error(
             "Got unrecognized field in $expMovingAvg$expMovingAvg sub object must have exactly two "
             "fields: An 'input' field, and either an 'N' field or an 'alpha' field"
         )
@@ -233,24 +233,26 @@ def _parse_moving(argument: Any, context: WindowContext) -> WindowFunction:
 
 def _alpha_of_n(value: Any) -> decimal.Decimal:
     if not numeric.is_number(value):
-        raise failed(f"'N' field must be an integer, but found type {type_name(value)}")
+        raise parse_error(f"'N' field must be an integer, but found type {type_name(value)}")
     number = numeric.as_integer(value)
     if number is None:
-        raise failed(
+        raise parse_error(
             f"'N' field must be an integer, but found  N: {text_of(value)}. To use a non-integer, "
             "use the 'alpha' argument instead"
         )
     if number <= 0:
-        raise failed(f"'N' must be greater than zero. Got {number}")
+        raise parse_error(f"'N' must be greater than zero. Got {number}")
     return numeric.CONTEXT.divide(decimal.Decimal(2), decimal.Decimal(number + 1))
 
 
 def _alpha(value: Any) -> decimal.Decimal:
     if not numeric.is_number(value):
-        raise failed("'alpha' must be a number")
+        raise parse_error("'alpha' must be a number")
     alpha = numeric.to_decimal(value)
     if not 0 < alpha < 1:
-        raise failed(f"'alpha' must be between 0 and 1 (exclusive), found alpha: {text_of(value)}")
+        raise parse_error(
+            f"'alpha' must be between 0 and 1 (exclusive), found alpha: {text_of(value)}"
+        )
     return alpha
 
 
@@ -295,22 +297,26 @@ def _parse_linear(argument: Any, context: WindowContext) -> WindowFunction:
 
 def _interpolate(column: list[Any], times: list[Any]) -> Iterator[Any]:
     before: tuple[Any, Any] | None = None
-    after_at = -1
-    for at, value in enumerate(column):
-        _check_point(value, times, at)
+    next_position = -1
+    for position, value in enumerate(column):
+        _check_point(value, times, position)
         if not is_nullish(value):
-            before = (times[at], value)
+            before = (times[position], value)
             yield value
             continue
-        if before is not None and after_at < at:
-            after_at = next(
-                (later for later in range(at + 1, len(column)) if not is_nullish(column[later])),
+        if before is not None and next_position < position:
+            next_position = next(
+                (
+                    later
+                    for later in range(position + 1, len(column))
+                    if not is_nullish(column[later])
+                ),
                 len(column),
             )
-        if before is None or after_at >= len(column):
+        if before is None or next_position >= len(column):
             yield None
             continue
-        yield _on_line(before, (times[after_at], column[after_at]), times[at])
+        yield _on_line(before, (times[next_position], column[next_position]), times[position])
 
 
 def _on_line(left: tuple[Any, Any], right: tuple[Any, Any], x: Any) -> Any:
@@ -318,28 +324,28 @@ def _on_line(left: tuple[Any, Any], right: tuple[Any, Any], x: Any) -> Any:
     return numeric.add(left[1], numeric.multiply(subtract(x, left[0]), slope))
 
 
-def _check_point(value: Any, times: list[Any], at: int) -> None:
+def _check_point(value: Any, times: list[Any], position: int) -> None:
     if not numeric.is_number(value) and not is_nullish(value):
         raise MongoError(
             Code.TYPE_MISMATCH,
             f"Value to be filled must be numeric or nullish, but found {type_name(value)}",
         )
-    time = times[at]
+    time = times[position]
     is_date = type(time) is DatetimeMS
     if not is_date and not numeric.is_number(time):
         raise MongoError(
             Code.TYPE_MISMATCH,
             f"Value of the sortBy field must be numeric or a date, but found {type_name(time)}",
         )
-    if not at:
+    if not position:
         return
-    if is_date != (type(times[at - 1]) is DatetimeMS):
+    if is_date != (type(times[position - 1]) is DatetimeMS):
         raise MongoError(
             Code.TYPE_MISMATCH,
-            f"Conflicting sort value types, previously received type {type_name(times[at - 1])}, "
-            f"but found {type_name(time)}",
+            "Conflicting sort value types, previously received type "
+            f"{type_name(times[position - 1])}, but found {type_name(time)}",
         )
-    difference = subtract(time, times[at - 1])
+    difference = subtract(time, times[position - 1])
     if numeric.to_double(difference) == 0:
         raise MongoError(6050106, "There can be no repeated values in the sort field")
 

@@ -1,4 +1,4 @@
-"""`$accumulator`: state, accumulation and merging in JavaScript."""
+"""`$accumulator`, a custom accumulator defined by JavaScript functions."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ _REQUIRED: Final = (
 _Call = Callable[[list[Any]], Any]
 
 
-class Scripted(State):
-    """A state that the script keeps."""
+class JavaScriptState(State):
+    """A state that the user's JavaScript functions create and update."""
 
     __slots__ = ("_functions", "_state")
 
@@ -40,7 +40,6 @@ class Scripted(State):
         self._state = functions["init"](arguments)
 
     def add(self, value: Any) -> None:
-        """Call `accumulate`."""
         if type(value) is not list:
             raise MongoError(
                 4544712,
@@ -49,22 +48,18 @@ class Scripted(State):
         self._state = self._functions["accumulate"]([self._state, *value])
 
     def finish(self) -> Any:
-        """Call `finalize`, if there is one."""
         if "finalize" not in self._functions:
             return self._state
         return self._functions["finalize"]([self._state])
 
     def partial(self) -> Any:
-        """Return the state."""
         return self._state
 
     def merge(self, partial: Any) -> None:
-        """Call `merge`."""
         self._state = self._functions["merge"]([self._state, partial])
 
     @property
     def size_bytes(self) -> int:
-        """Estimate of the state."""
         return size_of(self._state)
 
 
@@ -85,7 +80,7 @@ def _check_lang(value: Any) -> None:
 
 
 def _parse(argument: Any, ctx: CompileContext) -> dict[str, str]:
-    """Check the specification; return the sources of its functions."""
+    """Validate the specification and return the source of each function."""
     if type(argument) is not dict:
         raise MongoError(
             4544703, f"$accumulator expects an object as an argument; found: {type_name(argument)}"
@@ -110,15 +105,15 @@ def _compile(argument: Any, ctx: CompileContext) -> Accumulator:
         raise MongoError(
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
-    functions = {name: ctx.javascript.compile_function(one) for name, one in sources.items()}
-    given = argument.get("initArgs", MISSING)
-    initial = constant([]) if given is MISSING else compile_expression(given, ctx)
+    functions = {name: ctx.javascript.compile_function(source) for name, source in sources.items()}
+    init_args = argument.get("initArgs", MISSING)
+    initial = constant([]) if init_args is MISSING else compile_expression(init_args, ctx)
     operand = compile_expression(argument["accumulateArgs"], ctx)
     values = values_of(operand)
 
     def new(group: Any = None) -> State:
         document = group if type(group) is dict else {}
-        return Scripted(functions, initial.evaluate(document, {}))
+        return JavaScriptState(functions, initial.evaluate(document, {}))
 
     return Accumulator("$accumulator", argument, lambda: StateColumn(new, values), (operand,))
 

@@ -1,4 +1,4 @@
-"""What the accumulators with an `n` share: `{input: …, n: …}` and the check of `n`."""
+"""Argument parsing shared by `$firstN`, `$maxN` and the other accumulators that take an `n`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from psdb_query.numeric import as_integer, coerce_to_long, fits_long, is_number
 
 
 def check_n(value: Any) -> int:
-    """Return `n` as an int.
+    """Validate `n` and return it as an int.
 
-    Raises 5787902 (no number), 31109, 5787903 (no whole one in 64 bits), 5787908 (not positive).
+    Raises Location5787902 for a non-number, Location31109 or Location5787903 for a number that is
+    not a 64-bit integer, and Location5787908 if it is not positive.
     """
     if value is MISSING or not is_number(value):
         raise MongoError(
@@ -36,10 +37,7 @@ def check_n(value: Any) -> int:
 
 
 def parse_fields(name: str, argument: Any, required: tuple[str, ...]) -> dict[str, Any]:
-    """Return the named fields of an accumulator.
-
-    Raises 5787801, 5787900 (no object), 5787901 (unknown field), 5787906, 5787907 (missing field).
-    """
+    """Validate that an argument is an object with exactly the required fields, and return it."""
     if type(argument) is not dict:
         code = 5787801 if name in ("$firstN", "$lastN") else 5787900
         raise MongoError(
@@ -56,12 +54,12 @@ def parse_fields(name: str, argument: Any, required: tuple[str, ...]) -> dict[st
 
 
 def n_of_group(expr: Expr) -> Callable[[Any], int]:
-    """Return what gives `n` for a group's id."""
+    """Return a function that evaluates `n` for a group's id."""
     evaluate = expr.evaluate
     return lambda group: check_n(evaluate(group if type(group) is dict else {}, {}))
 
 
-def compile_counted(
+def compile_with_n(
     name: str, argument: Any, ctx: CompileContext, new: Callable[[int], State]
 ) -> Accumulator:
     """Compile `{input: expression, n: expression over the group's id}`."""

@@ -9,38 +9,38 @@ from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Values, compile_named_accumulator, values_of
-from psdb_query.accumulators.counted import n_of_group
-from psdb_query.accumulators.deviations import Deviation
+from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.accumulators.quantiles import parse_quantiles
+from psdb_query.accumulators.std_dev import Deviation
 from psdb_query.context import Collation, CompileContext
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, is_nullish
-from psdb_query.windows.bounds import UNBOUNDED, Bounds, failed
+from psdb_query.windows.bounds import UNBOUNDED, Bounds, parse_error
 from psdb_query.windows.core import Partition, WindowContext, WindowFunction
-from psdb_query.windows.covariance import CovarianceSliding
+from psdb_query.windows.covariance import CovarianceWindow
 from psdb_query.windows.sliding import (
-    AvgSliding,
-    DeviationSliding,
-    ElementsSliding,
-    EndsSliding,
-    ExtremeSliding,
-    Growing,
-    PushSliding,
-    QuantileSliding,
-    RankedSliding,
-    SetSliding,
-    Sliding,
-    SumSliding,
+    AvgWindow,
+    DeviationWindow,
+    ElementsWindow,
+    ExtremeWindow,
+    FirstLastWindow,
+    NonRemovableWindow,
+    PushWindow,
+    QuantileWindow,
+    RankedWindow,
+    SetWindow,
+    SumWindow,
+    WindowState,
     slide,
 )
 
 _UNEXPECTED: Final = "{name} got unexpected argument: {field}"
 
 
-def _over(
-    bounds: Bounds, operand: Expr, values: Values, new: Callable[[], Sliding]
+def _sliding_function(
+    bounds: Bounds, operand: Expr, values: Values, new: Callable[[], WindowState]
 ) -> WindowFunction:
-    """Return the function that slides a state over the argument's values."""
+    """Build a window function that slides a state over the values of its argument."""
 
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
         return slide(column, partition.windows(bounds), new)
@@ -49,29 +49,30 @@ def _over(
 
 
 def _simple(
-    new: Callable[[CompileContext], Sliding],
-    leaving: Callable[[CompileContext], Sliding] | None = None,
+    new: Callable[[CompileContext], WindowState],
+    removable: Callable[[CompileContext], WindowState] | None = None,
 ) -> Callable[[Any, WindowContext], WindowFunction]:
-    """Return the parser of a function of one expression.
+    """Return the parser of a window function that takes one expression.
 
     Args:
-        new: Makes the state of a window.
-        leaving: Makes that of a window that values leave, if it is another one.
-
+        new: Creates the state of a window.
+        removable: Creates the state for a window with a moving lower bound, if that differs.
     """
 
     def parse(argument: Any, context: WindowContext) -> WindowFunction:
         bounds = context.bounds()
         operand = compile_expression(argument, context.expressions)
-        make = new if leaving is None or bounds.lower == UNBOUNDED else leaving
-        return _over(bounds, operand, values_of(operand), lambda: make(context.expressions))
+        make = new if removable is None or bounds.lower == UNBOUNDED else removable
+        return _sliding_function(
+            bounds, operand, values_of(operand), lambda: make(context.expressions)
+        )
 
     return parse
 
 
 def _parse_count(argument: Any, context: WindowContext) -> WindowFunction:
     if type(argument) is not dict or argument:
-        raise failed("$count only accepts an empty object as input")
+        raise parse_error("$count only accepts an empty object as input")
     bounds = context.bounds()
 
     def compute(_column: list[Any], partition: Partition) -> Iterator[Any]:
@@ -81,7 +82,7 @@ def _parse_count(argument: Any, context: WindowContext) -> WindowFunction:
     return WindowFunction(None, compute, frozenset(), wants_sort_values=bounds.by_range)
 
 
-def _end(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
+def _first_or_last(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
     """Return the parser of `$first` or `$last`."""
 
     def parse(argument: Any, context: WindowContext) -> WindowFunction:
@@ -104,11 +105,11 @@ def _end(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
 
 
 def _n_of(argument: Any, context: WindowContext) -> int:
-    """Return the `n` of an argument that its accumulator has checked."""
+    """Evaluate the `n` of an argument that the accumulator has already validated."""
     return n_of_group(compile_expression(argument["n"], context.expressions))(None)
 
 
-def _ends(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
+def _first_or_last_n(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
     """Return the parser of `$firstN` or `$lastN`."""
 
     def parse(argument: Any, context: WindowContext) -> WindowFunction:
@@ -116,7 +117,9 @@ def _ends(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
         accumulator = compile_named_accumulator(context.name, argument, context.expressions)
         (operand,) = accumulator.operands
         n = _n_of(argument, context)
-        return _over(bounds, operand, values_of(operand), lambda: EndsSliding(n, last=last))
+        return _sliding_function(
+            bounds, operand, values_of(operand), lambda: FirstLastWindow(n, last=last)
+        )
 
     return parse
 
@@ -130,8 +133,8 @@ def _extreme_n(sign: int) -> Callable[[Any, WindowContext], WindowFunction]:
         (operand,) = accumulator.operands
         n = _n_of(argument, context)
         key = _value_key(sign, context.expressions.collation)
-        return _over(
-            bounds, operand, values_of(operand), lambda: RankedSliding(key, lambda one: one, n)
+        return _sliding_function(
+            bounds, operand, values_of(operand), lambda: RankedWindow(key, lambda value: value, n)
         )
 
     return parse
@@ -147,37 +150,37 @@ def _value_key(sign: int, collation: Collation | None) -> Callable[[Any], bytes 
     return key
 
 
-def _ranked(*, last: bool, counted: bool) -> Callable[[Any, WindowContext], WindowFunction]:
+def _ranked(*, last: bool, has_n: bool) -> Callable[[Any, WindowContext], WindowFunction]:
     """Return the parser of `$top`, `$topN`, `$bottom` or `$bottomN`."""
 
     def parse(argument: Any, context: WindowContext) -> WindowFunction:
         bounds = context.bounds(_UNEXPECTED)
         accumulator = compile_named_accumulator(context.name, argument, context.expressions)
         (operand,) = accumulator.operands
-        n = _n_of(argument, context) if counted else 1
+        n = _n_of(argument, context) if has_n else 1
 
-        def new() -> Sliding:
-            return RankedSliding(
-                lambda pair: pair[0], lambda pair: pair[1], n, last=last, single=not counted
+        def new() -> WindowState:
+            return RankedWindow(
+                lambda pair: pair[0], lambda pair: pair[1], n, last=last, single=not has_n
             )
 
-        return _over(bounds, operand, values_of(operand), new)
+        return _sliding_function(bounds, operand, values_of(operand), new)
 
     return parse
 
 
 def _quantiles(argument: Any, context: WindowContext) -> WindowFunction:
     bounds = context.bounds(_UNEXPECTED)
-    spec, wanted = parse_quantiles(context.name, argument, context.expressions)
+    spec, fractions = parse_quantiles(context.name, argument, context.expressions)
     operand = compile_expression(spec, context.expressions)
     single = context.name == "$median"
-    return _over(
-        bounds, operand, values_of(operand), lambda: QuantileSliding(list(wanted), single=single)
+    return _sliding_function(
+        bounds, operand, values_of(operand), lambda: QuantileWindow(list(fractions), single=single)
     )
 
 
 def _elements(
-    new: Callable[[CompileContext], Sliding],
+    new: Callable[[CompileContext], WindowState],
 ) -> Callable[[Any, WindowContext], WindowFunction]:
     """Return the parser of a function over the elements of arrays."""
 
@@ -189,7 +192,9 @@ def _elements(
         def values(batch: list[Any], env: Any) -> list[Any]:
             return [_array(context.name, value) for value in inner(batch, env)]
 
-        return _over(bounds, operand, values, lambda: ElementsSliding(new(context.expressions)))
+        return _sliding_function(
+            bounds, operand, values, lambda: ElementsWindow(new(context.expressions))
+        )
 
     return parse
 
@@ -205,29 +210,33 @@ def _array(name: str, value: Any) -> list[Any]:
 
 
 FUNCTIONS: Final = {
-    "$addToSet": _simple(lambda ctx: SetSliding(ctx.collation)),
-    "$avg": _simple(lambda _ctx: AvgSliding()),
-    "$bottom": _ranked(last=True, counted=False),
-    "$bottomN": _ranked(last=True, counted=True),
-    "$concatArrays": _elements(lambda _ctx: PushSliding()),
+    "$addToSet": _simple(lambda ctx: SetWindow(ctx.collation)),
+    "$avg": _simple(lambda _ctx: AvgWindow()),
+    "$bottom": _ranked(last=True, has_n=False),
+    "$bottomN": _ranked(last=True, has_n=True),
+    "$concatArrays": _elements(lambda _ctx: PushWindow()),
     "$count": _parse_count,
-    "$covariancePop": _simple(lambda _ctx: CovarianceSliding(0)),
-    "$covarianceSamp": _simple(lambda _ctx: CovarianceSliding(1)),
-    "$first": _end(last=False),
-    "$firstN": _ends(last=False),
-    "$last": _end(last=True),
-    "$lastN": _ends(last=True),
-    "$max": _simple(lambda ctx: ExtremeSliding(-1, ctx.collation)),
+    "$covariancePop": _simple(lambda _ctx: CovarianceWindow(0)),
+    "$covarianceSamp": _simple(lambda _ctx: CovarianceWindow(1)),
+    "$first": _first_or_last(last=False),
+    "$firstN": _first_or_last_n(last=False),
+    "$last": _first_or_last(last=True),
+    "$lastN": _first_or_last_n(last=True),
+    "$max": _simple(lambda ctx: ExtremeWindow(-1, ctx.collation)),
     "$maxN": _extreme_n(-1),
     "$median": _quantiles,
-    "$min": _simple(lambda ctx: ExtremeSliding(1, ctx.collation)),
+    "$min": _simple(lambda ctx: ExtremeWindow(1, ctx.collation)),
     "$minN": _extreme_n(1),
     "$percentile": _quantiles,
-    "$push": _simple(lambda _ctx: PushSliding()),
-    "$setUnion": _elements(lambda ctx: SetSliding(ctx.collation)),
-    "$stdDevPop": _simple(lambda _ctx: Growing(Deviation(0)), lambda _ctx: DeviationSliding(0)),
-    "$stdDevSamp": _simple(lambda _ctx: Growing(Deviation(1)), lambda _ctx: DeviationSliding(1)),
-    "$sum": _simple(lambda _ctx: SumSliding(), lambda _ctx: SumSliding(narrow=True)),
-    "$top": _ranked(last=False, counted=False),
-    "$topN": _ranked(last=False, counted=True),
+    "$push": _simple(lambda _ctx: PushWindow()),
+    "$setUnion": _elements(lambda ctx: SetWindow(ctx.collation)),
+    "$stdDevPop": _simple(
+        lambda _ctx: NonRemovableWindow(Deviation(0)), lambda _ctx: DeviationWindow(0)
+    ),
+    "$stdDevSamp": _simple(
+        lambda _ctx: NonRemovableWindow(Deviation(1)), lambda _ctx: DeviationWindow(1)
+    ),
+    "$sum": _simple(lambda _ctx: SumWindow(), lambda _ctx: SumWindow(narrow=True)),
+    "$top": _ranked(last=False, has_n=False),
+    "$topN": _ranked(last=False, has_n=True),
 }

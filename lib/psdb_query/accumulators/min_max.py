@@ -1,4 +1,4 @@
-"""`$min`, `$max`, `$minN`, `$maxN`: null, undefined and missing values do not count."""
+"""`$min`, `$max`, `$minN` and `$maxN`. Null, undefined and missing values are ignored."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bson.int64 import Int64
 from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
-from psdb_query.accumulators.counted import compile_counted
+from psdb_query.accumulators.n_argument import compile_with_n
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.expressions.core import compile_expression, is_nullish
 from psdb_query.sorting import may_hold_nan
@@ -20,7 +20,7 @@ _NUMBERS: Final = {int, Int64, float}
 
 
 def _plain_kind(values: list[Any], collation: Collation | None) -> str:
-    """Name the kind of a column that Python compares as MongoDB does, else ''."""
+    """Classify values that Python compares as MongoDB does; the result is empty for others."""
     kinds = set(map(type, values))
     if kinds == {str}:
         return "text" if collation is None else ""
@@ -42,11 +42,10 @@ class ExtremeColumn(Column):
         self._kind: str | None = None
 
     def open(self, ids: Sequence[Any]) -> None:
-        """Make states."""
         self._best += [MISSING] * len(ids)
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Compare a batch: plainly as long as all values so far are of one plain kind."""
+        """Add a batch, using Python's comparison while all values so far are of one simple kind."""
         values = self._values(batch, env)
         kind = _plain_kind(values, self._collation)
         if self._kind is None:
@@ -68,8 +67,8 @@ class ExtremeColumn(Column):
                 best[0] = least
             return
         for slot, value in zip(slots, values, strict=True):
-            found = best[slot]
-            if found is MISSING or value < found:
+            current = best[slot]
+            if current is MISSING or value < current:
                 best[slot] = value
 
     def _take_greatest(self, slots: Sequence[int], values: list[Any]) -> None:
@@ -80,40 +79,37 @@ class ExtremeColumn(Column):
                 best[0] = greatest
             return
         for slot, value in zip(slots, values, strict=True):
-            found = best[slot]
-            if found is MISSING or value > found:
+            current = best[slot]
+            if current is MISSING or value > current:
                 best[slot] = value
 
     def _offer(self, slot: int, value: Any) -> None:
         if is_nullish(value):
             return
-        found = self._best[slot]
-        if found is MISSING or order.compare(value, found, self._collation) * self._sign < 0:
+        current = self._best[slot]
+        if current is MISSING or order.compare(value, current, self._collation) * self._sign < 0:
             self._best[slot] = value
 
     def finish(self, slot: int) -> Any:
-        """Return the extreme, null of nothing."""
         return null_if_missing(self._best[slot])
 
     def partial(self, slot: int) -> Any:
-        """Return the extreme, null of nothing."""
         return null_if_missing(self._best[slot])
 
     def merge(self, slot: int, partial: Any) -> None:
-        """Offer another extreme."""
         self._kind = ""
         self._offer(slot, partial)
 
 
 class ExtremeN(State):
-    """The `n` least or greatest values, in order."""
+    """The `n` smallest or largest values, the most extreme first."""
 
-    __slots__ = ("_found", "_key", "_n", "_sign")
+    __slots__ = ("_candidates", "_key", "_n", "_sign")
 
     def __init__(self, n: int, sign: int, collation: Collation | None) -> None:
         self._n = n
         self._sign = sign
-        self._found: list[Any] = []
+        self._candidates: list[Any] = []
 
         def compare(a: Any, b: Any) -> int:
             return order.compare(a, b, collation) * sign
@@ -121,30 +117,26 @@ class ExtremeN(State):
         self._key = functools.cmp_to_key(compare)
 
     def add(self, value: Any) -> None:
-        """Keep it for now."""
         if is_nullish(value):
             return
-        self._found.append(value)
-        if len(self._found) > 2 * self._n + 64:
-            self._cut()
+        self._candidates.append(value)
+        if len(self._candidates) > 2 * self._n + 64:
+            self._trim()
 
-    def _cut(self) -> None:
-        self._found.sort(key=self._key)
-        del self._found[self._n :]
+    def _trim(self) -> None:
+        self._candidates.sort(key=self._key)
+        del self._candidates[self._n :]
 
     def finish(self) -> Any:
-        """Return the best, the most extreme first."""
-        self._cut()
-        return list(self._found)
+        self._trim()
+        return list(self._candidates)
 
     def partial(self) -> Any:
-        """Return the best."""
         return self.finish()
 
     def merge(self, partial: Any) -> None:
-        """Add others."""
-        self._found += partial
-        self._cut()
+        self._candidates += partial
+        self._trim()
 
 
 def _extreme(name: str, sign: int) -> Callable[[Any, CompileContext], Accumulator]:
@@ -159,7 +151,7 @@ def _extreme(name: str, sign: int) -> Callable[[Any, CompileContext], Accumulato
 
 def _extreme_n(name: str, sign: int) -> Callable[[Any, CompileContext], Accumulator]:
     def compile_extreme_n(argument: Any, ctx: CompileContext) -> Accumulator:
-        return compile_counted(name, argument, ctx, lambda n: ExtremeN(n, sign, ctx.collation))
+        return compile_with_n(name, argument, ctx, lambda n: ExtremeN(n, sign, ctx.collation))
 
     return compile_extreme_n
 

@@ -1,0 +1,156 @@
+"""`$first`, `$last`, `$firstN` and `$lastN`, which select values by input order."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from psdb_base.values import MISSING, Document
+from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
+from psdb_query.accumulators.n_argument import compile_with_n
+from psdb_query.context import CompileContext, Env
+from psdb_query.expressions.core import compile_expression
+
+
+class FirstColumn(Column):
+    """The states of `$first`. Only the first document of each group is evaluated."""
+
+    __slots__ = ("_kept", "_seen", "_values")
+
+    def __init__(self, values: Values) -> None:
+        self._values = values
+        self._kept: list[Any] = []
+        self._seen = 0
+
+    def open(self, ids: Sequence[Any]) -> None:
+        self._kept += [MISSING] * len(ids)
+
+    def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
+        kept, seen = self._kept, self._seen
+        if len(kept) == seen:
+            return
+        first_docs: dict[int, Document] = {}
+        for slot, doc in zip(slots, batch, strict=True):
+            if slot >= seen:
+                first_docs.setdefault(slot, doc)
+        values = self._values(list(first_docs.values()), env)
+        for slot, value in zip(first_docs, values, strict=True):
+            kept[slot] = null_if_missing(value)
+        while self._seen < len(kept) and kept[self._seen] is not MISSING:
+            self._seen += 1
+
+    def finish(self, slot: int) -> Any:
+        return null_if_missing(self._kept[slot])
+
+    def partial(self, slot: int) -> Any:
+        """Return the value in an array, which is empty if the group has no value yet."""
+        value = self._kept[slot]
+        return [] if value is MISSING else [value]
+
+    def merge(self, slot: int, partial: Any) -> None:
+        if partial and self._kept[slot] is MISSING:
+            self._kept[slot] = partial[0]
+            while self._seen < len(self._kept) and self._kept[self._seen] is not MISSING:
+                self._seen += 1
+
+
+class LastColumn(Column):
+    """States of `$last`."""
+
+    __slots__ = ("_kept", "_values")
+
+    def __init__(self, values: Values) -> None:
+        self._values = values
+        self._kept: list[Any] = []
+
+    def open(self, ids: Sequence[Any]) -> None:
+        self._kept += [MISSING] * len(ids)
+
+    def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
+        """Evaluate only the last document of each group in the batch."""
+        last_docs = dict(zip(slots, batch, strict=True))
+        values = self._values(list(last_docs.values()), env)
+        kept = self._kept
+        for slot, value in zip(last_docs, values, strict=True):
+            kept[slot] = null_if_missing(value)
+
+    def finish(self, slot: int) -> Any:
+        return null_if_missing(self._kept[slot])
+
+    def partial(self, slot: int) -> Any:
+        """Return the value in an array, which is empty if the group has no value yet."""
+        value = self._kept[slot]
+        return [] if value is MISSING else [value]
+
+    def merge(self, slot: int, partial: Any) -> None:
+        if partial:
+            self._kept[slot] = partial[0]
+
+
+class FirstN(State):
+    """The first `n` values; missing ones count as null."""
+
+    __slots__ = ("_kept", "_n")
+
+    def __init__(self, n: int) -> None:
+        self._n = n
+        self._kept: list[Any] = []
+
+    def add(self, value: Any) -> None:
+        if len(self._kept) < self._n:
+            self._kept.append(null_if_missing(value))
+
+    def finish(self) -> Any:
+        return list(self._kept)
+
+    def partial(self) -> Any:
+        return self._kept
+
+    def merge(self, partial: Any) -> None:
+        self._kept += partial[: self._n - len(self._kept)]
+
+
+class LastN(FirstN):
+    """The last `n` values; missing ones count as null."""
+
+    __slots__ = ()
+
+    def add(self, value: Any) -> None:
+        self._kept.append(null_if_missing(value))
+        if len(self._kept) > 2 * self._n:
+            del self._kept[: -self._n]
+
+    def finish(self) -> Any:
+        return self._kept[-self._n :]
+
+    def partial(self) -> Any:
+        return self._kept[-self._n :]
+
+    def merge(self, partial: Any) -> None:
+        self._kept += partial
+
+
+def _compile_first(argument: Any, ctx: CompileContext) -> Accumulator:
+    operand = compile_expression(argument, ctx)
+    return simple("$first", argument, operand, FirstColumn)
+
+
+def _compile_last(argument: Any, ctx: CompileContext) -> Accumulator:
+    operand = compile_expression(argument, ctx)
+    return simple("$last", argument, operand, LastColumn)
+
+
+def _compile_first_n(argument: Any, ctx: CompileContext) -> Accumulator:
+    return compile_with_n("$firstN", argument, ctx, FirstN)
+
+
+def _compile_last_n(argument: Any, ctx: CompileContext) -> Accumulator:
+    return compile_with_n("$lastN", argument, ctx, LastN)
+
+
+ACCUMULATORS: Final = {
+    "$first": _compile_first,
+    "$firstN": _compile_first_n,
+    "$last": _compile_last,
+    "$lastN": _compile_last_n,
+}
