@@ -9,32 +9,34 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
 
-from psdb_base import order
-from psdb_base.errors import Code, MongoError
 from psdb_base.limits import PROFILING_MODES, SESSION_IDLE_MINUTES
 from psdb_base.session_id import SessionId
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
-from psdb_query.context import CompileContext, Env, make_env
 from psdb_server.arguments.write_concerns import parse_write_concern
-from psdb_server.auth.ownership import roles_of
 from psdb_server.dispatch.command import CommandTable, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
+from psdb_shardsvr.catalog.access import CollectionAccess
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.catalog.settings import Settings, default_concern
 from psdb_shardsvr.change_streams.feed import Feed
-from psdb_shardsvr.commands.coordinated import retrieve_error
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
-from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_shardsvr.core.role import ReplicationRole
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.fast_path import commands as express
 from psdb_shardsvr.fast_path.base import MetadataEpoch
 from psdb_shardsvr.maintenance import status, ttl
@@ -53,19 +55,15 @@ from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History
 from psdb_shardsvr.writes.validation import Validators
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
-from psdb_store.records.collection import Collection
-from psdb_store.records.states import Committed, State
 from psdb_wire.connection import Handler
 from psdb_wire.connectors import Peer
+from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 T = TypeVar("T")
-_SHARD_IDENTITY: Final = order.key("shardIdentity")
-_LIMITS_SECONDS: Final = 0.1
-"""So often a change that goes on beyond its client's limits is looked at."""
 
 
 class Member(Node):
@@ -95,21 +93,36 @@ class Member(Node):
     role = "mongod"
     is_config_server = False
 
-    def __init__(self, world: World, table: CommandTable, options: Document, dbpath: str) -> None:
+    def __init__(
+        self,
+        world: World,
+        table: CommandTable,
+        options: Document,
+        dbpath: str,
+        *,
+        clock: HybridClock | None = None,
+    ) -> None:
         super().__init__(world, table, options)
-        self.dbpath = dbpath
-        self.store_options = StoreOptions()
+        if clock is not None:
+            self.clock = clock
+        self.storage = Storage(dbpath)
+        self.storage.on_engine.append(self._attach_engine)
+        self.tasks = BackgroundTasks()
+        self.identity = ShardIdentity(self.storage)
+        self.peers = ClusterPeers(self.clock, self.identity)
+        self.contexts = QueryContexts(world.random, self.scripts, self.moment)
+        self.catalog = LocalCatalog(self.storage, self.tasks)
         self.validators = Validators(world.log)
         self.fsync_lock = FsyncLock()
         profiling: Document = options.get("operationProfiling", {})
         self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))
-        self.settings = Settings(self)
-        self.accounts: AccountStore = AccountStore(self)
+        self.settings = Settings(self.storage, self.catalog)
+        self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
         self.backups = Backups()
-        self.given_config_host: str | None = None
-        self._identity: tuple[Any, Document] = (None, {})
-        self.connect: Callable[[str], Peer] | None = None
         self.sharding = ShardingState(self)
+        self.collections = CollectionAccess(
+            self.storage, self.catalog, self.parameters, self.sharding.versions.check_past
+        )
         self.ttl_passes = 0
         self.ttl_reset = asyncio.Event()
         self.ttl_deleted = 0
@@ -120,9 +133,9 @@ class Member(Node):
             from psdb_shardsvr.replication.replica_set import ReplicaSet
 
             self.replica_set = ReplicaSet(self, name)
+        self.replication: ReplicationRole = self.replica_set or ReplicationRole()
+        self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
         self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._changes: list[asyncio.Task[Any]] = []
-        self.engine: Engine
         self.change_feed: Feed | None = None
         self.steps = MemberSteps(self)
         self.transactions = Transactions(self)
@@ -130,9 +143,40 @@ class Member(Node):
         self.history = History(self)
         self.compose(self.steps.road(), self.steps.transaction_middleware())
 
+    @property
+    def engine(self) -> Engine:
+        """The current storage engine."""
+        return self.storage.engine
+
+    @property
+    def store_options(self) -> StoreOptions:
+        """The engine's settings; the launcher sets them before `start`."""
+        return self.storage.options
+
+    @store_options.setter
+    def store_options(self, options: StoreOptions) -> None:
+        self.storage.options = options
+
+    @property
+    def connect(self) -> Callable[[str], Peer] | None:
+        """Creates the client for another server of the cluster; set by the launcher."""
+        return self.peers.connect
+
+    @connect.setter
+    def connect(self, connect: Callable[[str], Peer]) -> None:
+        self.peers.connect = connect
+
+    @property
+    def given_config_host(self) -> str | None:
+        return self.identity.given_config_host
+
+    @given_config_host.setter
+    def given_config_host(self, host: str) -> None:
+        self.identity.given_config_host = host
+
     def check_database(self, name: str) -> None:
         """Take the name of a database that is there: earlier versions made some without a name."""
-        if name not in self.engine.catalog.by_name:
+        if name not in self.storage.engine.catalog.by_name:
             super().check_database(name)
 
     @property
@@ -152,16 +196,12 @@ class Member(Node):
     async def start(self) -> None:
         """Open the engine (recovering from its files) and begin background work."""
         if self.replica_set is not None:
-            self.store_options = msgspec.structs.replace(self.store_options, alone=False)
+            self.storage.options = msgspec.structs.replace(self.storage.options, alone=False)
         given = WINDOW in self.options.get("setParameter", {})
-        self.store_options = msgspec.structs.replace(
-            self.store_options, history_ms=self.history.milliseconds if given else 0
+        self.storage.options = msgspec.structs.replace(
+            self.storage.options, history_ms=self.history.milliseconds if given else 0
         )
-        self.engine = await Engine.open(
-            self.world, self.dbpath, clock=self.clock, options=self.store_options
-        )
-        self.engine.writer.shard_key = self.sharding.shard_key
-        self.follow_log()
+        await self.storage.open(self.world, self.clock)
         spill.sweep(self)
         if self.replica_set is not None:
             await self.replica_set.start()
@@ -176,7 +216,7 @@ class Member(Node):
 
     async def on_step_up(self) -> None:
         """Write what a primary sees to before it serves: on a standalone at the start."""
-        await compatibility.ensure(self)
+        await compatibility.ensure(self.engine)
         recovery.resume(self)
 
     def on_step_down(self) -> None:
@@ -184,16 +224,16 @@ class Member(Node):
         self.transactions.forget_all()
         self.sharding.reset()
 
-    def follow_log(self) -> None:
-        """Have change streams read the log of the engine that there is now; others end."""
+    def _attach_engine(self, engine: Engine) -> None:
+        engine.writer.shard_key = self.sharding.shard_key
         if self.change_feed is not None:
             self.change_feed.close()
-        self.change_feed = Feed(self.engine)
+        self.change_feed = Feed(engine)
 
     async def parameter(self, name: str) -> Any:
         """Return what `getParameter` tells; the version of the data stands in the data."""
         if name == compatibility.IDENTITY:
-            return {"version": compatibility.version_of(self)}
+            return {"version": compatibility.version_of(self.engine)}
         return await super().parameter(name)
 
     def parameter_changed(self, name: str) -> None:
@@ -203,52 +243,35 @@ class Member(Node):
             self.ttl_reset.set()
         if name == WINDOW:
             history_ms: int = self.parameters[WINDOW] * 1000
-            self.store_options = msgspec.structs.replace(self.store_options, history_ms=history_ms)
-            self.engine.keep_history(history_ms)
+            self.storage.options = msgspec.structs.replace(
+                self.storage.options, history_ms=history_ms
+            )
+            self.storage.engine.keep_history(history_ms)
 
     @property
     def is_primary(self) -> bool:
         """Whether this member takes writes."""
-        return self.replica_set is None or self.replica_set.is_primary
+        return self.replication.is_primary
 
     def status_sections(self) -> Document:
         """Sections of `serverStatus` that only a member has."""
         return status.sections(self)
 
-    @property
-    def shard_name(self) -> str | None:
-        """The shard this member belongs to, None outside a cluster."""
-        return self._stored_identity().get("shardName")
-
-    @property
-    def config_host(self) -> str | None:
-        """Where that cluster's config servers are."""
-        stored: str | None = self._stored_identity().get("configsvrConnectionString")
-        return stored or self.given_config_host
-
-    def _stored_identity(self) -> Document:
-        """Return what `admin.system.version` says of this shard now, on every member of a set."""
-        collection = self.engine.collection("admin", compatibility.COLLECTION)
-        record = None if collection is None else collection.by_id(_SHARD_IDENTITY)
-        if record is not self._identity[0]:
-            self._identity = record, {} if record is None else record.document()
-        return self._identity[1]
-
     async def reap(self) -> None:
         """Forget retryable writes of sessions that wrote nothing for thirty minutes."""
         await super().reap()
-        self.engine.versions.collect(self.world.clock.now_ms())
+        self.storage.engine.versions.collect(self.world.clock.now_ms())
         self.history.tidy()
-        for collection in self.engine.catalog.all():
+        for collection in self.storage.engine.catalog.all():
             if collection.excerpts is not None:
                 await collection.excerpts.tidy(collection.count)
         self.backups.expire(self.world.clock.monotonic())
         horizon_ms = self._awake.horizon_ms()
-        if horizon_ms is None or self.fsync_lock.locks or not self.is_primary:
+        if horizon_ms is None or not self.write_admission.may_start():
             return
-        idle = self.engine.sessions.idle_since(horizon_ms)
+        idle = self.storage.engine.sessions.idle_since(horizon_ms)
         if idle:
-            await self.catalog(self.engine.forget_sessions(idle))
+            await self.catalog.change(self.storage.engine.forget_sessions(idle))
 
     def end_transaction(self, lsid: SessionId) -> None:
         """End a session's open transaction."""
@@ -275,21 +298,17 @@ class Member(Node):
         if self.replica_set is not None:
             await self.replica_set.stop()
         await super().stop()
+        await self.tasks.stop()
         if self.change_feed is not None:
             self.change_feed.close()
-        await self.sharding.close()
-        await self.engine.close()
+        await self.peers.close()
+        await self.storage.engine.close()
 
     async def linearize(self) -> None:
         """Return when what a read showed is committed, and was the latest in the whole set."""
-        await self.engine.committed(self.engine.log_end)
+        await self.storage.engine.committed(self.storage.engine.log_end)
         if self.replica_set is not None:
             await self.replica_set.waiters.linearize()
-
-    def check_writable(self) -> None:
-        """Raise 10107 unless this member takes writes; for commands that write in some forms."""
-        if not self.is_primary:
-            raise MongoError(Code.NOT_WRITABLE_PRIMARY, "not primary")
 
     async def write_through(
         self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
@@ -331,7 +350,7 @@ class Member(Node):
             keys, docs = op.examined()
             counters.keys += keys
             counters.docs += docs
-        collection = self.engine.collection(op.db, op.ns[len(op.db) + 1 :])
+        collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
         if collection is not None:
             if collection.usage is None:
                 collection.usage = Usage()
@@ -341,91 +360,11 @@ class Member(Node):
 
             profiler.record(self, op, micros, raw, error)
 
-    async def catalog(
-        self, change: Coroutine[Any, Any, T], op: Operation | None = None, *, works: bool = False
-    ) -> T:
-        """Carry a catalog change through, also when the client that asked for it goes away.
-
-        Args:
-            change: The change. Its time is spent on waiting for commits.
-            op: Whose limits end it while it waits for transactions, and has not begun.
-            works: Unless it does long work, and itself tells when it is `waiting`.
-
-        """
-        task = self.detach(change)
-        task.add_done_callback(retrieve_error)
-        try:
-            with nullcontext() if works else waiting():
-                if op is not None:
-                    await self._carried(task, op)
-                return await asyncio.shield(task)
-        finally:
-            del task  # it keeps its error, whose traceback refers to this frame
-
-    async def _carried(self, change: asyncio.Task[Any], op: Operation) -> None:
-        """Return when a change has ended; give it up while it waits, when its client is at a limit.
-
-        What has begun is carried through.
-        """
-        while not change.done():
-            try:
-                await op.watch(change)
-            except MongoError:
-                if change in self.engine.transactions.waiting:
-                    change.cancel()
-                    await asyncio.gather(change, return_exceptions=True)
-                    raise
-                with suppress(TimeoutError, MongoError):
-                    async with asyncio.timeout(_LIMITS_SECONDS):
-                        await asyncio.shield(change)
-
-    def detach(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Run what outlives its client; it ends, at the latest, when the engine steps down."""
-        task = asyncio.get_running_loop().create_task(work)
-        self._changes.append(task)
-        task.add_done_callback(self._changes.remove)
-        return task
-
-    def keep(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Run something in the background that ends by itself, or when this member stops."""
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.append(task)  # type: ignore[arg-type]
-        task.add_done_callback(self._tasks.remove)  # type: ignore[arg-type]
-        return task
-
     def operation_time(self, op: Operation | None) -> int:
         """Cluster time of the newest entry in the log, or of what the operation could see of it."""
         if op is not None and op.committed:
-            return self.engine.versions.committed_at
-        return self.engine.state.last_at
-
-    def collection(self, op: Operation, db: str, name: str) -> Collection | None:
-        """Return the collection that a name means to an operation, None when there is none.
-
-        To the commands of a transaction one that it has made itself is there, also when others
-        have made one of that name meanwhile: then its commit will fail.
-        """
-        found = self.engine.collection(db, name)
-        if op.snapshot is not None:
-            made: Collection | None = op.snapshot.made.get(f"{db}.{name}")
-            if made is not None:
-                return made
-            if found is None:
-                self.engine.transactions.check_name(f"{db}.{name}", op.snapshot.view.at)
-        return found
-
-    def state_of(self, op: Operation, collection: Collection) -> State:
-        """Return the state of a collection that an operation reads.
-
-        What is virtual shows the latest only.
-        """
-        if op.snapshot is not None:
-            self.sharding.versions.check_past(collection, op.snapshot.view.at)
-            state: State = op.snapshot.state(collection)
-            return state
-        if not op.committed or collection.virtual:
-            return collection
-        return Committed(collection, self.engine.versions)
+            return self.storage.engine.versions.committed_at
+        return self.storage.engine.state.last_at
 
     def describe_role(self, primary: str) -> Document:
         """Fields of `hello`: a member without a replica-set name is a standalone."""
@@ -441,37 +380,6 @@ class Member(Node):
         address = str(self.options.get("net", {}).get("bindIp", "")).split(",")[0].strip()
         everywhere = ("", "*", "0.0.0.0", "::")  # noqa: S104 -- compared, not bound
         return f"{address}:{port}" if address not in everywhere else self.host
-
-    def context(
-        self,
-        collation: Document | None = None,
-        let: Document | None = None,
-        *,
-        api_strict: bool = False,
-        scripts: bool = False,
-    ) -> CompileContext:
-        """Make the compile context of one command, with a script engine if it may call one."""
-        from psdb_query.collation.spec import Collation
-
-        return CompileContext(
-            collation=Collation.parse(collation) if collation else None,
-            variables=frozenset(let or ()),
-            random=self.world.random.random,
-            api_strict=api_strict,
-            javascript=self.scripts() if scripts else None,
-        )
-
-    def env(self, let: Document | None = None, op: Operation | None = None) -> Env:
-        """Make the environment of one execution; `let` holds expressions over constants.
-
-        All executions of one operation have the same time.
-        """
-        env = make_env(*self.moment(op), user_roles=roles_of(op))
-        if let:
-            from psdb_query.expressions.variables import evaluate_let
-
-            env.update(evaluate_let(let, self.context(), env))
-        return env
 
     def internal_operation(self, name: str, db: str) -> Operation:
         """Begin an operation of the server's own (TTL, index builds)."""

@@ -1,4 +1,4 @@
-"""A member's part of the road (`psdb_server.dispatch.middleware`): admissions, and layers around a handler.
+"""A member's admissions and the middleware around its command handlers.
 
 Admissions, and why they stand so:
 

@@ -159,7 +159,7 @@ def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> N
 
         async def ask(body: Document) -> MongoError:
             with pytest.raises(MongoError) as refused:
-                await far.member.sharding.hand_over(f"{near.name}:{PORT}", body)
+                await far.member.peers.hand_over(f"{near.name}:{PORT}", body)
             assert "TransientTransactionError" not in refused.value.labels, body
             return refused.value
 
@@ -306,7 +306,7 @@ def test_a_move_tells_of_no_write_that_may_be_undone(command: str) -> None:
     async def script(trial: Scripted) -> None:
         client, near, far = await begin(trial)
         await client.command("admin", {"movePrimary": DB, "to": "shard0"})
-        writer, hand_over = trial.direct(near), near.member.sharding.hand_over
+        writer, hand_over = trial.direct(near), near.member.peers.hand_over
         reached, written = asyncio.Event(), asyncio.Event()
 
         async def held_up(host: str, body: Document) -> Document:
@@ -316,7 +316,7 @@ def test_a_move_tells_of_no_write_that_may_be_undone(command: str) -> None:
             return reply
 
         await writer.command("other", {"create": "c"})
-        near.member.sharding.hand_over = held_up
+        near.member.peers.hand_over = held_up
         what = {command: f"{DB}.items", "find": {"k": NEAR}}
         move = {**(what if command == "moveChunk" else {command: DB}), "to": "shard1"}
         moving = asyncio.ensure_future(client.command("admin", move))

@@ -146,7 +146,7 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
         async def is_written_down() -> bool:
             rows = (await router.command("config", {"find": "shards"}))["cursor"]["firstBatch"]
             leader = await trial.leader_of("shard1")
-            return rows[1]["host"] == wanted and leader.member.config_host == (
+            return rows[1]["host"] == wanted and leader.member.identity.config_host == (
                 f"config/config-1:{PORT},config-2:{PORT}"
             )
 

@@ -16,11 +16,10 @@ from psdb_configsvr.catalog import chunks, store
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.member import Member
 
 
-def _balancer(request: Request) -> Balancer:
+def _balancer(request: Request[Member]) -> Balancer:
     found: Any = request.node
     balancer: Balancer = found.balancer
     return balancer
@@ -33,16 +32,16 @@ async def _set(member: Member, change: Document) -> None:
     await store.settled(member)
 
 
-async def start(request: Request) -> Reply:
+async def start(request: Request[Member]) -> Reply:
     """`balancerStart`."""
-    await _set(member_of(request), {"mode": "full", "stopped": False})
+    await _set(request.node, {"mode": "full", "stopped": False})
     _balancer(request).wake.set()
     return {}
 
 
-async def stop(request: Request) -> Reply:
+async def stop(request: Request[Member]) -> Reply:
     """`balancerStop`: returns when the round under way has ended."""
-    await _set(member_of(request), {"mode": "off", "stopped": True})
+    await _set(request.node, {"mode": "off", "stopped": True})
     balancer = _balancer(request)
     while balancer.in_round:
         await asyncio.sleep(0.02)
@@ -50,10 +49,10 @@ async def stop(request: Request) -> Reply:
     return {}
 
 
-async def status(request: Request) -> Reply:
+async def status(request: Request[Member]) -> Reply:
     """`balancerStatus`."""
     balancer = _balancer(request)
-    setting = store.find(member_of(request), "settings", "balancer") or {}
+    setting = store.find(request.node, "settings", "balancer") or {}
     off = setting.get("stopped") or setting.get("mode") == "off"
     return {
         "mode": "off" if off else "full",
@@ -63,9 +62,9 @@ async def status(request: Request) -> Reply:
     }
 
 
-async def collection_status(request: Request) -> Reply:
+async def collection_status(request: Request[Member]) -> Reply:
     """`balancerCollectionStatus`."""
-    member, ns = member_of(request), str(request.target)
+    member, ns = request.node, str(request.target)
     split_namespace(ns)
     found = chunks.map_of(member, ns)
     size = found.chunk_bytes
@@ -80,9 +79,9 @@ async def collection_status(request: Request) -> Reply:
     return reply
 
 
-async def configure(request: Request) -> Reply:
+async def configure(request: Request[Member]) -> Reply:
     """`configureCollectionBalancing`."""
-    member, args, ns = member_of(request), request.args, str(request.target)
+    member, args, ns = request.node, request.args, str(request.target)
     split_namespace(ns)
     if args.get("defragmentCollection"):
         raise MongoError(Code.NOT_IMPLEMENTED, "defragmentCollection is not supported by PSDB yet")
@@ -110,9 +109,9 @@ async def configure(request: Request) -> Reply:
     return {}
 
 
-async def allow_migrations(request: Request) -> Reply:
+async def allow_migrations(request: Request[Member]) -> Reply:
     """`setAllowMigrations`: whether chunks of a collection may change hands at all."""
-    member, ns = member_of(request), str(request.target)
+    member, ns = request.node, str(request.target)
     split_namespace(ns)
     await store.ready(member, "collections")
     row = store.find(member, "collections", ns)

@@ -184,7 +184,7 @@ async def owned_sizes(member: Member) -> dict[str, dict[str, int]]:
     """Return by collection and shard how many bytes of documents it owns."""
     sizes: dict[str, dict[str, int]] = {}
     for row in store.shards(member):
-        reply = await member.sharding.peer(row["host"]).command("admin", {"_shardsvrOrphans": 1})
+        reply = await member.peers.peer(row["host"]).command("admin", {"_shardsvrOrphans": 1})
         for part in reply["collections"]:
             sizes.setdefault(part["ns"], {})[row["_id"]] = int(part["ownedSizeBytes"])
     return sizes

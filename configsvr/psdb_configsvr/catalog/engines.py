@@ -8,7 +8,6 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog import store
 from psdb_server.auth.client_login import client_host
-from psdb_shardsvr.catalog.collections import create_quietly
 from psdb_shardsvr.member import Member
 from psdb_wire.connectors import Peer, addresses
 
@@ -32,9 +31,9 @@ async def recognise(member: Member, host: str, args: Document) -> Document | Non
     is_stranger = bool(args.get("foreign") or login)
     failure = ""
     for address in addresses(host):
-        if member.connect is None or address.endswith(":0"):
+        if member.peers.connect is None or address.endswith(":0"):
             return None
-        probe = member.connect(client_host(address, login))
+        probe = member.peers.connect(client_host(address, login))
         try:
             build = await probe.command("admin", {"buildInfo": 1})
             hello = await probe.command("admin", {"isMaster": 1})
@@ -61,7 +60,7 @@ async def recognise(member: Member, host: str, args: Document) -> Document | Non
 
 async def keep_login(member: Member, host: str, login: Document) -> None:
     """Store the login to a host, apart from the rows that everybody may list."""
-    await create_quietly(member, "config", LOGINS, {})
+    await member.catalog.create_quietly("config", LOGINS, {})
     await store.ready(member, LOGINS)
     store.write(member, [(LOGINS, {"_id": host, "login": login})])
 
@@ -80,7 +79,7 @@ def _host(member: Member, row: Document) -> str:
 
 def way_to(member: Member, row: Document) -> Peer:
     """Return the way to a shard of either kind."""
-    return member.sharding.peer(_host(member, row))
+    return member.peers.peer(_host(member, row))
 
 
 def for_routers(member: Member) -> Document:

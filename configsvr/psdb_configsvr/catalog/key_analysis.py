@@ -18,7 +18,6 @@ from psdb_query.numeric import to_double
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import create_quietly, member_of
 from psdb_shardsvr.member import Member
 
 _ANALYZERS: Final = "queryAnalyzers"
@@ -32,9 +31,9 @@ _MONOTONIC: Final = 0.7
 _ROUTER_ALIVE_MS: Final = 30_000
 
 
-async def _source(request: Request) -> Source:
+async def _source(request: Request[Member]) -> Source:
     split_namespace(str(request.target))
-    source = await Source.look_up(member_of(request), str(request.target))
+    source = await Source.look_up(request.node, str(request.target))
     if "timeseries" in source.first["options"]:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "Operation not supported for a timeseries collection"
@@ -49,12 +48,12 @@ def _refused(message: str) -> MongoError:
 # -- sampling of queries ---------------------------------------------------------------------------
 
 
-async def configure(request: Request) -> Reply:
+async def configure(request: Request[Member]) -> Reply:
     """`configureQueryAnalyzer`."""
-    member, wanted = member_of(request), _configuration(request.args)
+    member, wanted = request.node, _configuration(request.args)
     source = await _source(request)
     options: Document = {"capped": True, "size": _SAMPLES_BYTES}
-    await create_quietly(member, "config", "sampledQueries", options)
+    await member.catalog.create_quietly("config", "sampledQueries", options)
     await store.ready(member, _ANALYZERS)
     old, now = store.find(member, _ANALYZERS, source.ns), DatetimeMS(member.world.clock.now_ms())
     row = {"_id": source.ns, "collUuid": source.first["uuid"], **wanted}
@@ -95,7 +94,7 @@ def analyzers(member: Member) -> list[Document]:
 # -- the key ---------------------------------------------------------------------------------------
 
 
-async def analyze(request: Request) -> Reply:
+async def analyze(request: Request[Member]) -> Reply:
     """Return a key's characteristics; for the router also bounds of ranges, and the uuid."""
     args = request.args
     pattern = check_pattern(args["key"])

@@ -8,7 +8,7 @@ from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, store
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 
 
 def _of_chunks(found: chunks.Map) -> list[Document]:
@@ -60,9 +60,9 @@ def _inconsistency(
     }
 
 
-async def check_metadata(request: Request) -> Reply:
+async def check_metadata(request: Request[Member]) -> Reply:
     """Return what is inconsistent in the catalog: nothing, or rows that say what."""
-    member, rows = member_of(request), []
+    member, rows = request.node, []
     for row in store.documents(member, "collections"):
         found = chunks.Map(member, row)
         rows += _of_chunks(found)

@@ -13,7 +13,6 @@ from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, store
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.member import Member
 
 OUTCOMES: Final = "migrationOutcomes"
@@ -39,9 +38,9 @@ async def drop_ended(member: Member, ns: str) -> None:
     raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being dropped on all shards")
 
 
-async def get_routing(request: Request) -> Reply:
+async def get_routing(request: Request[Member]) -> Reply:
     """Return a database's row, a collection's, and its chunks (those since a version)."""
-    member, ns = member_of(request), request.args["ns"]
+    member, ns = request.node, request.args["ns"]
     reply: Document = {"database": store.find(member, "databases", ns.partition(".")[0])}
     row = store.find(member, "collections", ns)
     reply["collection"] = row
@@ -64,9 +63,9 @@ async def get_routing(request: Request) -> Reply:
     return reply
 
 
-async def get_ownership(request: Request) -> Reply:
+async def get_ownership(request: Request[Member]) -> Reply:
     """Return what a shard owns of a collection, its database's row, the outcome of a change."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     ns = args["ns"]
     await drop_ended(member, ns)
     row = store.find(member, "collections", ns)
@@ -94,9 +93,9 @@ def _ownership(found: chunks.Map, args: Document) -> Document:
     return found.ownership(args["shard"])
 
 
-async def commit_migration(request: Request) -> Reply:
+async def commit_migration(request: Request[Member]) -> Reply:
     """Give a range to its recipient, unless the migration was fenced or somebody was first."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     await store.ready(member, "chunks", OUTCOMES)
     outcome = store.find(member, OUTCOMES, args["id"])
     if outcome is not None:
@@ -149,9 +148,9 @@ def moved_database(member: Member, db: str, shard: str, attempt: Binary) -> stor
     ]
 
 
-async def fence_migration(request: Request) -> Reply:
+async def fence_migration(request: Request[Member]) -> Reply:
     """Return an outcome; what is not committed by now never will be."""
-    return {"outcome": await fence(member_of(request), request.args["id"])}
+    return {"outcome": await fence(request.node, request.args["id"])}
 
 
 async def fence(member: Member, identifier: Binary) -> str:

@@ -62,5 +62,5 @@ def _news(member: Member, row: Document) -> str | None:
     """Return a shard's host when its set has other members than its row says."""
     if not set_name(row["host"]):
         return None
-    host: str | None = member.sharding.peer(row["host"]).follow()
+    host: str | None = member.peers.peer(row["host"]).follow()
     return None if host is None or is_same_set(host, row["host"]) else host

@@ -19,7 +19,6 @@ from psdb_configsvr.catalog import engines, key_analysis, store
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.client_login import client_host
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.commands.coordinated import detached
 from psdb_shardsvr.member import Member
 from psdb_wire.connectors import addresses, set_name
@@ -37,9 +36,9 @@ async def ensure_version(member: Member) -> None:
         await member.engine.committed(member.engine.log_end)
 
 
-async def register_shard(request: Request) -> Reply:
+async def register_shard(request: Request[Member]) -> Reply:
     """Register a shard under a name; adding the same one again changes nothing."""
-    member = member_of(request)
+    member = request.node
     name = await _register(member, request.args["host"], request.args.get("name"))
     return {"shardAdded": name}
 
@@ -105,9 +104,9 @@ async def _register(
     return name
 
 
-async def add_shard(request: Request) -> Reply:
+async def add_shard(request: Request[Member]) -> Reply:
     """`addShard`: take a server in as a shard, with the databases it has."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     host, name = str(request.target), args.get("name")
     if "maxSize" in args:
         raise MongoError(40415, "BSON field 'addShard.maxSize' is an unknown field.")
@@ -119,7 +118,7 @@ async def add_shard(request: Request) -> Reply:
         raise MongoError(Code.FAILED_TO_PARSE, f"'{host}' names no host of a shard")
     is_new = _existing(member, host, name) is None
     engine, login = await engines.recognise(member, host, args), engines.login_of(args)
-    peer = member.sharding.peer(host if engine is None else client_host(host, login))
+    peer = member.peers.peer(host if engine is None else client_host(host, login))
     try:
         hello = await peer.command("admin", {"hello": 1})
         listed = await peer.command("admin", {"listDatabases": 1, "nameOnly": True})
@@ -152,11 +151,11 @@ async def add_shard(request: Request) -> Reply:
     return {"shardAdded": added}
 
 
-async def become_shard(request: Request) -> Reply:
+async def become_shard(request: Request[Member]) -> Reply:
     """`transitionFromDedicatedConfigServer`: the config servers hold users' data too."""
-    member = member_of(request)
+    member = request.node
     host = own_host(member, request.args.get("configdb"))
-    await member.sharding.peer(host).command(
+    await member.peers.peer(host).command(
         "admin",
         {"_shardsvrSetIdentity": 1, "shardName": CONFIG_SHARD, "configsvrConnectionString": host},
     )
@@ -209,12 +208,12 @@ def own_host(member: Member, told: str | None = None) -> str:
     if replica_set is not None and replica_set.config is not None:
         hosts = [row.host for row in replica_set.config.members if not row.hidden]
         return f"{replica_set.name}/{','.join(hosts)}"
-    return told or member.config_host or member.host
+    return told or member.identity.config_host or member.host
 
 
-async def get_shards(request: Request) -> Reply:
+async def get_shards(request: Request[Member]) -> Reply:
     """Return all shards, and up to where change streams lack the events of those removed."""
-    member = member_of(request)
+    member = request.node
     removed = [str(row["lastEvent"]) for row in store.unordered(member, "removedShards")]
     return {
         "shards": store.documents(member, "shards"),
@@ -223,9 +222,9 @@ async def get_shards(request: Request) -> Reply:
     }
 
 
-async def get_database(request: Request) -> Reply:
+async def get_database(request: Request[Member]) -> Reply:
     """Return a database's primary shard; with `create` choose one when there is none."""
-    member = member_of(request)
+    member = request.node
     name = request.args["database"]
     check_database_name(name)
     row = store.find(member, "databases", name)
@@ -291,14 +290,14 @@ async def _create_database(member: Member, name: str, primary: str | None) -> Do
     return row
 
 
-async def list_databases(request: Request) -> Reply:
+async def list_databases(request: Request[Member]) -> Reply:
     """Return the rows of `config.databases`."""
-    return {"databases": store.documents(member_of(request), "databases")}
+    return {"databases": store.documents(request.node, "databases")}
 
 
-async def report_router(request: Request) -> Reply:
+async def report_router(request: Request[Member]) -> Reply:
     """Note a router's ping in `config.mongos`."""
-    member = member_of(request)
+    member = request.node
     await store.ready(member, "mongos")
     store.write(
         member,

@@ -6,7 +6,6 @@ from typing import Any, Final
 
 from psdb_base import order
 from psdb_base.values import Document
-from psdb_shardsvr.catalog.collections import collection_for_write
 from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
@@ -30,7 +29,7 @@ _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
 async def ready(member: Member, *names: str) -> None:
     """Make collections ready to be written; no await may come before the writing."""
     for name in names:
-        collection = await collection_for_write(member, "config", name)
+        collection = await member.catalog.for_write("config", name)
         for key in _INDEXES.get(name, ()):
             if _index_name(key) not in collection.indexes:
                 await _make_index(member, name, key)
@@ -40,9 +39,9 @@ async def ready(member: Member, *names: str) -> None:
 
 async def _make_index(member: Member, name: str, key: Document) -> None:
     """Make an index of the catalog: all of them are unique."""
-    collection = await collection_for_write(member, "config", name)
+    collection = await member.catalog.for_write("config", name)
     spec: Document = {"v": 2, "key": key, "name": _index_name(key), "unique": True}
-    await member.catalog(member.engine.create_index(collection, spec))
+    await member.catalog.change(member.engine.create_index(collection, spec))
 
 
 def _index_name(key: Document) -> str:

@@ -13,7 +13,6 @@ from psdb_query.describe import text_of
 from psdb_server.arguments.fields import Field, type_name
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.member import Member
 
 
@@ -68,9 +67,9 @@ def _shard(member: Member, name: str) -> Document:
     return row
 
 
-async def add_shard_to_zone(request: Request) -> Reply:
+async def add_shard_to_zone(request: Request[Member]) -> Reply:
     """`addShardToZone`."""
-    member, name, zone = member_of(request), str(request.target), request.args["zone"]
+    member, name, zone = request.node, str(request.target), request.args["zone"]
     await store.ready(member, "shards")
     row = _shard(member, name)
     if zone not in row.get("tags", []):
@@ -78,9 +77,9 @@ async def add_shard_to_zone(request: Request) -> Reply:
     return {}
 
 
-async def remove_shard_from_zone(request: Request) -> Reply:
+async def remove_shard_from_zone(request: Request[Member]) -> Reply:
     """`removeShardFromZone`; 163 ZoneStillInUse for the last shard of a zone with ranges."""
-    member, name, zone = member_of(request), str(request.target), request.args["zone"]
+    member, name, zone = request.node, str(request.target), request.args["zone"]
     await store.ready(member, "shards")
     row = _shard(member, name)
     if zone not in row.get("tags", []):
@@ -101,9 +100,9 @@ async def remove_shard_from_zone(request: Request) -> Reply:
     return {}
 
 
-async def update_zone_key_range(request: Request) -> Reply:
+async def update_zone_key_range(request: Request[Member]) -> Reply:
     """`updateZoneKeyRange`: assign a range to a zone, or (zone null) take it out."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     ns = str(request.target)
     split_namespace(ns)
     await store.ready(member, "tags", "chunks")

@@ -14,9 +14,10 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.member import Member
 
 
-async def drop_collection(request: Request) -> Reply:
+async def drop_collection(request: Request[Member]) -> Reply:
     """Drop a sharded collection; tells whether it was one."""
     return {"dropped": True, **await carry_out(request, DROP, {"_id": request.args["ns"]})}
 

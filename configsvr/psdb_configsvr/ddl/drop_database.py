@@ -36,7 +36,7 @@ from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 from psdb_shardsvr.member import Member
 
 
-async def drop_database(request: Request) -> Reply:
+async def drop_database(request: Request[Member]) -> Reply:
     """Drop a database with all its collections on all shards; tells whether it was there."""
     document = {"_id": request.args["database"]}
     return {"existed": True, **await carry_out(request, DROP_DATABASE, document)}

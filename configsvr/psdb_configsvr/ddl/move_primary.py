@@ -24,18 +24,17 @@ from psdb_configsvr.shards.participants import (
 from psdb_configsvr.shards.source import Source
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, locked
 from psdb_shardsvr.member import Member
 
 
-async def move_primary(request: Request) -> Reply:
+async def move_primary(request: Request[Member]) -> Reply:
     """`movePrimary`."""
     db = str(request.target)
     if db in ("admin", "config", "local"):
         raise MongoError(Code.INVALID_OPTIONS, f"Can't move primary for {db} database")
-    member = member_of(request)
+    member = request.node
     target = receiving_shard(member, request.args["to"], any_engine=True)
     stays_here = "engine" not in target and not engines.is_foreign(
         member, routing.database_row(member, db)["primary"]

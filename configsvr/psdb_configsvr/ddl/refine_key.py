@@ -23,9 +23,10 @@ from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.member import Member
 
 
-async def refine(request: Request) -> Reply:
+async def refine(request: Request[Member]) -> Reply:
     """`refineCollectionShardKey`."""
     ns, args = str(request.target), request.args
     split_namespace(ns)

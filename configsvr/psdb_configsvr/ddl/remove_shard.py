@@ -13,14 +13,13 @@ from psdb_configsvr.catalog.engines import LOGINS
 from psdb_configsvr.catalog.sharding_catalog import CONFIG_SHARD
 from psdb_configsvr.shards.participants import shard_row
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.member import Member
 from psdb_world.hybrid_clock import number_of
 
 
-async def remove_shard(request: Request) -> Reply:
+async def remove_shard(request: Request[Member]) -> Reply:
     """`removeShard`."""
-    member, name = member_of(request), str(request.target)
+    member, name = request.node, str(request.target)
     if shard_row(member, name, any_engine=True)["_id"] == CONFIG_SHARD:
         raise MongoError(
             Code.ILLEGAL_OPERATION,
@@ -31,9 +30,9 @@ async def remove_shard(request: Request) -> Reply:
     return await _drain(member, name)
 
 
-async def become_dedicated(request: Request) -> Reply:
+async def become_dedicated(request: Request[Member]) -> Reply:
     """`transitionToDedicatedConfigServer`."""
-    return await _drain(member_of(request), CONFIG_SHARD)
+    return await _drain(request.node, CONFIG_SHARD)
 
 
 async def _drain(member: Member, name: str) -> Document:
@@ -76,7 +75,7 @@ async def _drain(member: Member, name: str) -> Document:
 
 async def _dismiss(member: Member, host: str) -> None:
     try:
-        await member.sharding.peer(host).command("admin", {"_shardsvrClearIdentity": 1})
+        await member.peers.peer(host).command("admin", {"_shardsvrClearIdentity": 1})
     except MongoError as error:
         member.sharding.log.warning(21923, "A removed shard was not told", error=str(error))
 
@@ -111,7 +110,7 @@ def _databases_of(member: Member, shard: str) -> list[str]:
 async def _may_leave(member: Member, host: str) -> bool:
     """Tell whether a drained shard has brought its migrations to their end; a dead one may go."""
     try:
-        reply = await member.sharding.peer(host).command("admin", {"_shardsvrMayLeave": 1})
+        reply = await member.peers.peer(host).command("admin", {"_shardsvrMayLeave": 1})
     except MongoError:
         return True
     return bool(reply["mayLeave"])
@@ -120,7 +119,7 @@ async def _may_leave(member: Member, host: str) -> bool:
 async def _last_event(member: Member, host: str) -> str:
     """Return the token of a shard's last event: change streams cannot begin before it any more."""
     try:
-        reply = await member.sharding.peer(host).command("admin", {"_shardsvrLastEvent": 1})
+        reply = await member.peers.peer(host).command("admin", {"_shardsvrLastEvent": 1})
     except MongoError:  # a dead one may have had some until now
         return resume_tokens.high_water_mark(number_of(member.clock.tick()))
     return str(reply["token"])

@@ -18,9 +18,10 @@ from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_na
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.member import Member
 
 
-async def rename(request: Request) -> Reply:
+async def rename(request: Request[Member]) -> Reply:
     """Rename within a database; a request with the same `id` as one that is done does nothing."""
     ns, args = str(request.target), request.args
     db, name = split_namespace(args["to"])

@@ -30,7 +30,6 @@ from psdb_query.describe import text_of
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
 from psdb_shardsvr.member import Member
@@ -40,7 +39,7 @@ _RESHARDED_BY: Final = ("key", "numInitialChunks", "unique")
 _NO_INDEX: Final = 6373200
 
 
-async def enable_sharding(request: Request) -> Reply:
+async def enable_sharding(request: Request[Member]) -> Reply:
     """`enableSharding`: sees that the database exists; nothing else is needed since 6.0."""
     name = str(request.target)
     check_database_name(name)
@@ -48,30 +47,30 @@ async def enable_sharding(request: Request) -> Reply:
         raise MongoError(
             Code.INVALID_OPTIONS, f"Enabling sharding on the {name} database is not allowed"
         )
-    await sharding_catalog.database(member_of(request), name, request.args.get("primaryShard"))
+    await sharding_catalog.database(request.node, name, request.args.get("primaryShard"))
     return {}
 
 
-async def shard_collection(request: Request) -> Reply:
+async def shard_collection(request: Request[Member]) -> Reply:
     """`shardCollection`."""
     ns, args = str(request.target), request.args
     db, name = split_namespace(ns)
     if db in _INTERNAL or name.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, f"can't shard internal namespace {ns}")
     _check_options(args, check_pattern(args["key"]))
-    await sharding_catalog.database(member_of(request), db, None)
+    await sharding_catalog.database(request.node, db, None)
     options = {field.name: args[field.name] for field in _OPTIONS if field.name in args}
-    row = store.find(member_of(request), "collections", ns)
+    row = store.find(request.node, "collections", ns)
     if row is None or chunks.is_sharded(row):
         await carry_out(request, SHARD_COLLECTION, {"_id": ns, **options})
     else:
-        await _shard_moved(request, chunks.Map(member_of(request), row))
+        await _shard_moved(request, chunks.Map(request.node, row))
     return {"collectionsharded": ns}
 
 
-async def _shard_moved(request: Request, found: chunks.Map) -> None:
+async def _shard_moved(request: Request[Member], found: chunks.Map) -> None:
     """Shard a collection that has a row already, since it was moved: that is a resharding."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     await _prepare(member, found.ns, KeyPattern(args["key"]), args, found.owners[0])
     asked = {name: one for name, one in args.items() if name in _RESHARDED_BY}
     await lay_out_anew(
@@ -137,7 +136,7 @@ async def _prepare(
     """See that the collection is there on its primary shard, with an index for the key."""
     db, name = split_namespace(ns)
     part = await command_on(member, primary, {"_shardsvrDescribePart": 1, "ns": ns})
-    peer = member.sharding.peer(shard_row(member, primary)["host"])
+    peer = member.peers.peer(shard_row(member, primary)["host"])
     if not part["exists"]:
         await peer.command(db, {"create": name, "timeseries": args.get("timeseries")})
         part = await command_on(member, primary, {"_shardsvrDescribePart": 1, "ns": ns})

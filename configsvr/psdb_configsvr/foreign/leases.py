@@ -18,7 +18,6 @@ from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import store
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.member import Member
 
 _LEASE_SECONDS: Final = 1.0
@@ -44,9 +43,9 @@ async def sealed(member: Member, db: str) -> AsyncIterator[None]:
         del seals[db]
 
 
-async def lease(request: Request) -> Reply:
+async def lease(request: Request[Member]) -> Reply:
     """Return for how many seconds a router may rely on a database's row; 0 while it must wait."""
-    member, db = member_of(request), str(request.target)
+    member, db = request.node, str(request.target)
     await member.linearize()  # a primary that is deposed, and does not know, grants none
     row = store.find(member, "databases", db)
     if row is None or row["version"] != request.args["version"]:

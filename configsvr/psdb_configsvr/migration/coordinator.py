@@ -18,7 +18,6 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.commands.coordinated import detached
 from psdb_shardsvr.coordination.coordinator import locked
 from psdb_shardsvr.member import Member
@@ -104,10 +103,10 @@ async def _until_known(member: Member, donor: str, command: Document) -> Documen
             return reply
 
 
-async def move_chunk(request: Request) -> Reply:
+async def move_chunk(request: Request[Member]) -> Reply:
     """`moveChunk`: the chunk that holds a document (`find`) or has these bounds."""
-    member, args = member_of(request), request.args
-    ns, began = str(request.target), member_of(request).world.clock.monotonic()
+    member, args = request.node, request.args
+    ns, began = str(request.target), request.node.world.clock.monotonic()
     split_namespace(ns)
     found = chunks.map_of(member, ns)
     recipient = shard_row(member, args["to"])["_id"]
@@ -155,9 +154,9 @@ def _has(document: Document, path: str) -> bool:
 
 
 async def _move_checked(
-    request: Request, found: chunks.Map, chunk: Document, recipient: str, size: int
+    request: Request[Member], found: chunks.Map, chunk: Document, recipient: str, size: int
 ) -> None:
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     zone = Zones(member, found).of(chunk)
     row = shard_row(member, recipient)
     if zone is not None and zone not in row.get("tags", []):
@@ -179,9 +178,9 @@ async def _move_checked(
     )
 
 
-async def move_range(request: Request) -> Reply:
+async def move_range(request: Request[Member]) -> Reply:
     """`moveRange`: from `min` to `max`, one of which may be left out."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     ns = str(request.target)
     split_namespace(ns)
     found = chunks.map_of(member, ns)
@@ -250,9 +249,9 @@ async def cut_end(
     return points[0] if points else high
 
 
-async def split_chunk(request: Request) -> Reply:
+async def split_chunk(request: Request[Member]) -> Reply:
     """`split`: a chunk at a key, in the middle of the one that holds a key, or by its bounds."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     ns = str(request.target)
     split_namespace(ns)
     given = [name for name in ("find", "middle", "bounds") if name in args]
@@ -305,9 +304,9 @@ async def split_chunk(request: Request) -> Reply:
     return {}
 
 
-async def merge_chunks(request: Request) -> Reply:
+async def merge_chunks(request: Request[Member]) -> Reply:
     """`mergeChunks`: neighbours on one shard between two bounds."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     ns = str(request.target)
     split_namespace(ns)
     bounds = args["bounds"]
@@ -335,9 +334,9 @@ async def merge_chunks(request: Request) -> Reply:
     return {}
 
 
-async def merge_all(request: Request) -> Reply:
+async def merge_all(request: Request[Member]) -> Reply:
     """`mergeAllChunksOnShard`: all runs of mergeable chunks of a collection on a shard."""
-    member, ns = member_of(request), str(request.target)
+    member, ns = request.node, str(request.target)
     shard = shard_row(member, request.args["shard"])["_id"]
     most = request.args.get("maxNumberOfChunksToMerge", _CHUNKS_MAX)
     async with locked(member, ns):
@@ -378,9 +377,9 @@ def merge_runs(member: Member, ns: str, shard: str, most: int = _CHUNKS_MAX) -> 
     return gone
 
 
-async def clear_jumbo(request: Request) -> Reply:
+async def clear_jumbo(request: Request[Member]) -> Reply:
     """`clearJumboFlag`."""
-    member, ns = member_of(request), str(request.target)
+    member, ns = request.node, str(request.target)
     async with locked(member, ns):
         await store.ready(member, "chunks")
         found = chunks.map_of(member, ns)

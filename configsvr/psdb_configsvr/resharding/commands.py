@@ -16,9 +16,9 @@ from psdb_configsvr.shards.participants import receiving_shard
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Handler, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator
+from psdb_shardsvr.member import Member
 
 _NO_CHUNKS: Final = 4952602
 _ROWS: Final = {
@@ -42,7 +42,7 @@ _ABORTS: Final = {
 }
 
 
-async def reshard(request: Request) -> Reply:
+async def reshard(request: Request[Member]) -> Reply:
     """`reshardCollection`."""
     args = request.args
     if args.get("unique"):
@@ -50,7 +50,7 @@ async def reshard(request: Request) -> Reply:
     check_collation("reshardCollection", args.get("collation"))
     if args.get("numInitialChunks", 1) < 1:
         raise MongoError(_NO_CHUNKS, "numInitialChunks should be > 0")
-    initial_chunks.check_count(member_of(request), args.get("numInitialChunks", 1))
+    initial_chunks.check_count(request.node, args.get("numInitialChunks", 1))
     asked: Document = {"key": check_pattern(args["key"]).spec}
     for name in ("forceRedistribution", "numInitialChunks", "reshardingUUID"):
         if name in args:
@@ -61,31 +61,31 @@ async def reshard(request: Request) -> Reply:
     return await lay_out_anew(request, asked)
 
 
-async def to_one_shard(request: Request) -> Reply:
+async def to_one_shard(request: Request[Member]) -> Reply:
     """`moveCollection`, `unshardCollection`: one chunk that is never cut."""
     asked: Document = {"key": {"_id": 1}, "unsplittable": True, "numInitialChunks": 1}
     if "toShard" in request.args:
-        shard = receiving_shard(member_of(request), request.args["toShard"])
+        shard = receiving_shard(request.node, request.args["toShard"])
         asked["shardDistribution"] = [{"shard": shard["_id"]}]
     return await lay_out_anew(request, asked)
 
 
-async def lay_out_anew(request: Request, asked: Document) -> Document:
+async def lay_out_anew(request: Request[Member], asked: Document) -> Document:
     """Begin a resharding of a command's collection, or join the same one; 338 beside another."""
     ns = str(request.target)
     db, name = split_namespace(ns)
     if db in ("admin", "config", "local") or name.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, f"Can't move an internal collection: {ns}")
     document = {"_id": ns, "provenance": request.command.name, **asked}
-    if _under_way(request) is not member_of(request).sharding.service.joinable(RESHARD, document):
+    if _under_way(request) is not request.node.sharding.service.joinable(RESHARD, document):
         raise MongoError(
             Code.RESHARD_COLLECTION_IN_PROGRESS, f"{ns} is being resharded with other options"
         )
     return await carry_out(request, RESHARD, document)
 
 
-def _under_way(request: Request) -> Coordinator | None:
-    for change in member_of(request).sharding.service.running:
+def _under_way(request: Request[Member]) -> Coordinator | None:
+    for change in request.node.sharding.service.running:
         if change.kind is RESHARD and change.ns == request.target and "phase" in change.document:
             return change if change.stored() is not None else None
     return None
@@ -100,7 +100,7 @@ def _mark(change: Coordinator, flag: str) -> bool:
     return True
 
 
-async def abort(request: Request) -> Reply:
+async def abort(request: Request[Member]) -> Reply:
     """End a resharding that is not committed, and wait until nothing is left of it."""
     change = _under_way(request)
     if change is None:
@@ -122,7 +122,7 @@ async def abort(request: Request) -> Reply:
     return {}
 
 
-async def commit(request: Request) -> Reply:
+async def commit(request: Request[Member]) -> Reply:
     """Have writes held back as soon as all is copied once, however much has changed since."""
     change = _under_way(request)
     if change is None:
@@ -134,7 +134,7 @@ async def commit(request: Request) -> Reply:
     return {}
 
 
-async def clean_up(request: Request) -> Reply:
+async def clean_up(request: Request[Member]) -> Reply:
     """Confirm that nothing is left: a resharding does not end before it has tidied up."""
     if _under_way(request) is not None:
         raise MongoError(

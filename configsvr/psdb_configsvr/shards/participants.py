@@ -46,7 +46,7 @@ async def command_on(member: Member, shard: str, command: Document) -> Document:
     The cluster time goes along both ways: what a shard does once it hears of a change is later
     than all that the others did before they closed their sections.
     """
-    reply = await member.sharding.hand_over(shard_row(member, shard)["host"], command)
+    reply = await member.peers.hand_over(shard_row(member, shard)["host"], command)
     if "$clusterTime" in reply:
         member.clock.observe(reply["$clusterTime"]["clusterTime"])
     return reply

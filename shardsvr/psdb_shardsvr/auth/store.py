@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Final
 from psdb_base import order
 from psdb_base.values import Document
 from psdb_server.auth.accounts import Account, Name, granted, names_in
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.core.storage import Storage
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
     from psdb_store.records.collection import Collection
     from psdb_store.records.record import Record
     from psdb_store.write_unit import WriteUnit
@@ -29,13 +30,14 @@ class AccountStore:
     An account stays good while the records that it was made of are the same.
     """
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
+        self._storage = storage
+        self._catalog = catalog
 
     # -- reading ---------------------------------------------------------------------------------
 
     def _record(self, kind: str, name: Name) -> Record | None:
-        collection = self._member.engine.collection("admin", kind)
+        collection = self._storage.engine.collection("admin", kind)
         return None if collection is None else collection.by_id(order.key(name.identifier))
 
     def get(self, kind: str, name: Name) -> Document | None:
@@ -49,7 +51,7 @@ class AccountStore:
 
     def all(self, kind: str, db: str | None = None) -> list[Document]:
         """Return all users or roles, of one database where it is given, in order."""
-        collection = self._member.engine.collection("admin", kind)
+        collection = self._storage.engine.collection("admin", kind)
         if collection is None:
             return []
         found = [dict(record.document()) for record in collection.scan(None, _MANY)]
@@ -85,7 +87,7 @@ class AccountStore:
 
     async def is_empty(self) -> bool:
         """Tell whether there is no user at all."""
-        collection = self._member.engine.collection("admin", USERS)
+        collection = self._storage.engine.collection("admin", USERS)
         return collection is None or not collection.count
 
     # -- writing ---------------------------------------------------------------------------------
@@ -99,15 +101,14 @@ class AccountStore:
         return await self._collection(kind)
 
     async def _collection(self, kind: str) -> Collection:
-        from psdb_shardsvr.catalog.collections import collection_for_write, create_quietly
 
-        if self._member.engine.collection("admin", kind) is None:
-            await create_quietly(self._member, "admin", kind, {})  # no client may make it
-        return await collection_for_write(self._member, "admin", kind)
+        if self._storage.engine.collection("admin", kind) is None:
+            await self._catalog.create_quietly("admin", kind, {})  # no client may make it
+        return await self._catalog.for_write("admin", kind)
 
     @contextmanager
     def unit(self) -> Iterator[WriteUnit]:
         """Write within: all of it or nothing; no `await` may come before its end."""
-        with self._member.engine.unit() as unit:
+        with self._storage.engine.unit() as unit:
             yield unit
             unit.commit()

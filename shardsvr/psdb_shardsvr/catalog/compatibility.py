@@ -5,25 +5,22 @@ It is kept and told, for the tools that ask; no feature of PSDB depends on it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from psdb_base import bson_codec, order
 from psdb_server.parameters import PARAMETERS
+from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
+from psdb_store.engine import Engine
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
-
-COLLECTION: Final = "system.version"
 IDENTITY: Final = "featureCompatibilityVersion"
 VERSIONS: Final = ("8.0", "8.2")
 
 
-async def ensure(member: Member) -> None:
+async def ensure(engine: Engine) -> None:
     """Write the document into `admin.system.version`, once in a dbpath's life."""
-    engine = member.engine
-    collection = engine.collection("admin", COLLECTION)
+    collection = engine.collection("admin", VERSION_COLLECTION)
     if collection is None:
-        collection = await engine.create_collection("admin", COLLECTION, {})
+        collection = await engine.create_collection("admin", VERSION_COLLECTION, {})
     if collection.by_id(order.key(IDENTITY)) is not None:
         return
     document = {"_id": IDENTITY, **PARAMETERS[IDENTITY].default}
@@ -33,9 +30,9 @@ async def ensure(member: Member) -> None:
     await engine.committed(engine.log_end)
 
 
-def version_of(member: Member) -> str:
+def version_of(engine: Engine) -> str:
     """Return the version that was set last."""
-    collection = member.engine.collection("admin", COLLECTION)
+    collection = engine.collection("admin", VERSION_COLLECTION)
     record = None if collection is None else collection.by_id(order.key(IDENTITY))
     stored = None if record is None else record.document().get("version")
     return str(stored) if stored in VERSIONS else VERSIONS[-1]

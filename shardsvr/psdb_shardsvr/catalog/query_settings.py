@@ -15,8 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.catalog.collections import member_of
-from psdb_shardsvr.catalog.settings import PARAMETERS
+from psdb_shardsvr.catalog.settings import PARAMETERS, Settings
 from psdb_shardsvr.planning.query import Advice
 
 QUERY_SETTINGS: Final = (PARAMETERS, "querySettings")
@@ -45,7 +44,7 @@ def namespace_of(db: str, hint: Document) -> str:
     return f"{ns.get('db', db)}.{ns['coll']}"
 
 
-def apply_query_settings(request: Request, *, explain: bool = False) -> None:
+def apply_query_settings(cluster: Settings, request: Request, *, explain: bool = False) -> None:
     """Apply the settings of a query's shape: refuse it, or give the planner its advice.
 
     Args:
@@ -56,7 +55,7 @@ def apply_query_settings(request: Request, *, explain: bool = False) -> None:
         MongoError: 411 QueryRejectedBySettings.
 
     """
-    rows = member_of(request).settings.query_settings()
+    rows = cluster.query_settings()
     if not rows or request.db in INTERNAL_DATABASES:
         return
     name = request.args.get(WHOLE_SHAPE)

@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base import order
 from psdb_base.values import Document
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.core.storage import Storage
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
     from psdb_store.records.record import Record
 
 CONCERNS: Final = ("settings", "ReadWriteConcernDefaults")
@@ -35,8 +36,9 @@ _NO_COLLECTIONS: Final[dict[str, Any]] = {}
 class Settings:
     """Reads settings from a member's own `config` database, on the way of every command."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
+        self._storage = storage
+        self._catalog = catalog
         self._known: dict[tuple[str, str], tuple[Record, Document]] = {}
         self._keys: dict[tuple[str, str], bytes] = {}
         self._shapes: tuple[Document, dict[str, Document]] = (_NONE, {})
@@ -44,12 +46,12 @@ class Settings:
     @property
     def any_set(self) -> bool:
         """Whether any setting was ever made that commands have to look up; mostly none was."""
-        found = self._member.engine.catalog.by_name.get("config", _NO_COLLECTIONS)
+        found = self._storage.engine.catalog.by_name.get("config", _NO_COLLECTIONS)
         return CONCERNS[0] in found or PARAMETERS in found or WRITE_BLOCK[0] in found
 
     def get(self, place: tuple[str, str]) -> Document:
         """Return a setting's document, {} when it was never set."""
-        collection = self._member.engine.collection("config", place[0])
+        collection = self._storage.engine.collection("config", place[0])
         if collection is None:
             return _NONE
         key = self._keys.get(place)
@@ -73,7 +75,7 @@ class Settings:
 
     def all_parameters(self) -> dict[str, Document]:
         """Return the cluster parameters that were set, by name."""
-        collection = self._member.engine.collection("config", PARAMETERS)
+        collection = self._storage.engine.collection("config", PARAMETERS)
         if collection is None:
             return {}
         found = [record.document() for record in collection.scan(None, 10_000)]
@@ -81,17 +83,14 @@ class Settings:
 
     async def put(self, place: tuple[str, str], document: Document | None) -> None:
         """Replace a setting's document; None takes it away. Durable when this returns."""
-        from psdb_shardsvr.catalog.collections import collection_for_write
-
-        member = self._member
-        collection = await collection_for_write(member, "config", place[0])
-        with member.engine.unit() as unit:
+        collection = await self._catalog.for_write("config", place[0])
+        with self._storage.engine.unit() as unit:
             if document is None:
                 unit.remove(collection, place[1])
             else:
                 unit.put(collection, {"_id": place[1], **document})
             unit.commit()
-        await member.engine.committed(member.engine.log_end)
+        await self._storage.engine.committed(self._storage.engine.log_end)
 
 
 def default_concern(settings: Settings, kind: str) -> Document:

@@ -15,6 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Reply, Request
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, stepped_down_meanwhile
+from psdb_shardsvr.core.tasks import retrieve_error
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 _CLIENT_SECONDS: Final = 20.0
 """How long a client waits for servers that may be away."""
 
-Handler: TypeAlias = Callable[[Request], Coroutine[Any, Any, Reply]]
+Handler: TypeAlias = Callable[["Request[Member]"], Coroutine[Any, Any, Reply]]
 
 
 class PrimaryOnlyService:
@@ -40,7 +41,7 @@ class PrimaryOnlyService:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run something in the background that ends with this term as primary."""
-        task = self._member.keep(work)
+        task = self._member.tasks.keep(work)
         self._tasks.append(task)
         task.add_done_callback(self._note_end)
         return task
@@ -105,9 +106,9 @@ class PrimaryOnlyService:
                 self.start(kind, document, is_new=False)
 
 
-async def carry_out(request: Request, kind: Kind, document: Document) -> Document:
+async def carry_out(request: Request[Member], kind: Kind, document: Document) -> Document:
     """Have a change made for a command: begin it, or join the same one; return its answer."""
-    member: Any = request.node
+    member = request.node
     service: PrimaryOnlyService = member.sharding.service
     change = service.joinable(kind, document) or service.start(kind, document)
     try:
@@ -125,19 +126,13 @@ def detached(handler: Handler) -> Handler:
     """
 
     @wraps(handler)
-    async def answer(request: Request) -> Reply:
+    async def answer(request: Request[Member]) -> Reply:
         async def work() -> Reply:
             return await handler(request)
 
-        member: Any = request.node  # a member; its class comes after this module
-        task: asyncio.Task[Reply] = member.keep(work())
+        member = request.node
+        task: asyncio.Task[Reply] = member.tasks.keep(work())
         task.add_done_callback(retrieve_error)
         return await request.op.watch(task)
 
     return answer
-
-
-def retrieve_error(task: asyncio.Task[Any]) -> None:
-    """Take note of an error that nobody may be waiting for."""
-    if not task.cancelled():
-        task.exception()

@@ -5,34 +5,34 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions import two_phase_commit
 from psdb_shardsvr.transactions.sessions import SessionTransaction, aborted, committed, session_of
 from psdb_world.hybrid_clock import time_of
 
 
-def _transaction(request: Request) -> SessionTransaction | None:
+def _transaction(request: Request[Member]) -> SessionTransaction | None:
     """Return the open transaction that a command is to end, None when it was committed."""
     if request.generic.autocommit is None:
         raise MongoError(
             Code.COMMAND_FAILED, f"{request.command.name} must be run within a transaction"
         )
-    return member_of(request).transactions.ending(request)
+    return request.node.transactions.ending(request)
 
 
-async def commit(request: Request) -> Reply:
+async def commit(request: Request[Member]) -> Reply:
     """Commit a transaction; one that is committed already has the same answer again."""
     transaction = _transaction(request)
     if transaction is not None:
         work, name, session = transaction.work, request.command.name, session_of(request)
         if work.made:
-            await member_of(request).catalog(work.commit_with_collections(name, *session))
+            await request.node.catalog.change(work.commit_with_collections(name, *session))
         else:
             work.commit(name, *session)
     return {}
 
 
-async def abort(request: Request) -> Reply:
+async def abort(request: Request[Member]) -> Reply:
     """Abort a transaction."""
     transaction = _transaction(request)
     if transaction is None:
@@ -41,13 +41,13 @@ async def abort(request: Request) -> Reply:
     return {}
 
 
-async def coordinate(request: Request) -> Reply:
+async def coordinate(request: Request[Member]) -> Reply:
     """Commit a transaction that has written to several shards, or tell how it has ended.
 
     Without participants it is asked by a router that does not know them: who hears "aborted" begins
     anew, so what is not prepared here is ended for good before that is said.
     """
-    member, (lsid, number) = member_of(request), session_of(request)
+    member, (lsid, number) = request.node, session_of(request)
     transactions = member.transactions
     change = transactions.committing.get((lsid, number))
     if change is None:
@@ -63,9 +63,9 @@ async def coordinate(request: Request) -> Reply:
     return {}
 
 
-async def _recover(request: Request) -> None:
+async def _recover(request: Request[Member]) -> None:
     """Return when a transaction is committed; raise 251 when it never will be."""
-    member, (lsid, number) = member_of(request), session_of(request)
+    member, (lsid, number) = request.node, session_of(request)
     transactions = member.transactions
     transactions.end_part(lsid, number)
     prepared = member.engine.state.prepared.get(lsid, number)
@@ -79,25 +79,25 @@ async def _recover(request: Request) -> None:
         raise aborted(number)
 
 
-async def prepare(request: Request) -> Reply:
+async def prepare(request: Request[Member]) -> Reply:
     """Put a transaction's part into the log; the answer, which waits for that, is a vote."""
-    known = member_of(request).engine.state.prepared.get(*session_of(request))
+    known = request.node.engine.state.prepared.get(*session_of(request))
     if known is None:
         transaction = _transaction(request)
         if transaction is None:
             raise committed(session_of(request)[1])
         work = transaction.work.prepare("commitTransaction", *session_of(request))
-        known = await (member_of(request).catalog(work) if transaction.work.made else work)
+        known = await (request.node.catalog.change(work) if transaction.work.made else work)
     return {"prepareTimestamp": time_of(known.at)}
 
 
-async def decide(request: Request) -> Reply:
+async def decide(request: Request[Member]) -> Reply:
     """Commit what is prepared, at the time that is given, or abort it where there is none.
 
     What is not there any more has done so before. A part that is not prepared when the abort comes
     never will be.
     """
-    member, (lsid, number) = member_of(request), session_of(request)
+    member, (lsid, number) = request.node, session_of(request)
     time = request.args.get("commitTimestamp")
     prepared = member.engine.state.prepared.get(lsid, number)
     if prepared is None:

@@ -50,7 +50,7 @@ class WriteTimeout:
         """
         token = _current.set(self)
         try:
-            task = member.detach(work)
+            task = member.tasks.detach(work)
             task.add_done_callback(self._end)
         finally:
             _current.reset(token)

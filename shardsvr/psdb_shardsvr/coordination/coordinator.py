@@ -173,9 +173,8 @@ class Coordinator:
         await engine.committed(engine.log_end)
 
     async def _ready(self) -> None:
-        from psdb_shardsvr.catalog.collections import collection_for_write
 
-        await collection_for_write(self.member, "config", self.kind.collection)
+        await self.member.catalog.for_write("config", self.kind.collection)
 
     def _write(
         self, changes: Iterable[tuple[str, Document]], removed: Iterable[tuple[str, Any]]

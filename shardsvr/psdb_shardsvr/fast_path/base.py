@@ -1,13 +1,13 @@
-"""When a lane is open, and what stands around its command: waiting, counting, the reply.
+"""Fast path: the conditions for taking it, and the accounting and reply around its commands.
 
-See `psdb_server.dispatch.templates`. A lane is open when no step of the road (`psdb_shardsvr.middleware`) would
-have anything to do, and the collection has no options. A request is then executed in the turn in
-which it came, through the same write unit as on the road, and its answer waits for the same commit.
-The answer leaves as soon as it may; what is left to note is noted in the same turn, before any
-other request is looked at.
+See `psdb_server.dispatch.templates`. A request takes the fast path when no admission or middleware
+has work to do and the collection has no options. It is then executed in the loop iteration in which
+it arrived, through the same write unit as on the general path, and its reply waits for the same
+commit. The reply is sent as early as possible; the counters are updated afterward in the same
+iteration, before any other request is read.
 
-Invariant: catalog, settings and ownership change by entries of the log only, and lanes write
-none such. So what a lane has found of them holds for an *era*: until somebody else has written.
+Invariant: the catalog, the settings and chunk ownership change only through log entries, and the
+fast path writes none of those. Its checks of them are therefore valid for a `MetadataEpoch`.
 """
 
 from __future__ import annotations

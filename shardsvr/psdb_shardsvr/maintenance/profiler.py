@@ -19,13 +19,12 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.dispatch.operations import Operation, Statement
+from psdb_shardsvr.catalog.collections import PROFILE
 
 if TYPE_CHECKING:
     from psdb_query.filters import Filter
     from psdb_shardsvr.member import Member
 
-PROFILE: Final = "system.profile"
-"""What the profiler keeps; clients only read it."""
 SIZE_BYTES: Final = 1024 * 1024
 _INTERNAL: Final = frozenset({"admin", "config", "local"})
 _ENTRY_BYTES_MAX: Final = 64 * 1024
@@ -117,16 +116,14 @@ def record(
         if member.sample_rate < 1 and member.world.random.random() >= member.sample_rate:
             return
     for entry in entries_of(member, op, micros, raw, error):
-        if level.filter is None or level.filter.matches(entry, member.env()):
+        if level.filter is None or level.filter.matches(entry, member.contexts.env()):
             _write(member, op.db, entry)
 
 
 async def _write_first(member: Member, db: str, entry: Document) -> None:
     """Make the collection that the level of `--profile` asks for, for its first entry."""
-    from psdb_shardsvr.catalog.collections import create_quietly
-
     try:
-        await create_quietly(member, db, PROFILE, {"capped": True, "size": SIZE_BYTES})
+        await member.catalog.create_quietly(db, PROFILE, {"capped": True, "size": SIZE_BYTES})
     except MongoError:
         return  # no longer primary, or the disk failed: there is nothing to keep it in
     _write(member, db, entry)
@@ -138,7 +135,7 @@ def _write(member: Member, db: str, entry: Document) -> None:
     collection = member.engine.collection(db, PROFILE)
     if collection is None:
         if db in member.engine.databases():
-            member.keep(_write_first(member, db, entry))
+            member.tasks.keep(_write_first(member, db, entry))
         return
     if collection.busy is not None:
         return

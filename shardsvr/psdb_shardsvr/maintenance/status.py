@@ -22,7 +22,7 @@ def sections(member: Member) -> Document:
     # What a standalone applies are the entries of its own log, when it starts.
     applied = {} if member.replica_set is None else member.engine.state.applier.effects
     ttl = {"deletedDocuments": Int64(member.ttl_deleted), "passes": Int64(member.ttl_passes)}
-    major, minor = compatibility.version_of(member).split(".")
+    major, minor = compatibility.version_of(member.engine).split(".")
     return {
         **({} if member.replica_set is None else {"repl": _repl(member)}),
         "catalogStats": _catalog(member.engine.catalog.all()),

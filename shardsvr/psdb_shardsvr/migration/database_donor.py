@@ -40,7 +40,7 @@ async def clone_database(state: ShardingState, op: Operation, args: Document) ->
         )
     section.busy += 1
     try:
-        tell = partial(state.hand_over, args["toHost"])
+        tell = partial(state.member.peers.hand_over, args["toHost"])
         sharded = args["sharded"]
         command: Document = {"_shardsvrArrive": 1, "id": identifier, "database": db}
         await tell({**command, "step": "begin", "sharded": sharded})
@@ -102,7 +102,7 @@ async def drop_what_has_left(
 ) -> None:
     """Drop the collections that were copied, when the database has another primary shard now."""
     spec = state.records.find(names.COORDINATORS, identifier)
-    if database is None or database["primary"] == state.member.shard_name or spec is None:
+    if database is None or database["primary"] == state.member.identity.shard_name or spec is None:
         return
     engine = state.member.engine
     for row in spec.get("cloned", ()):
@@ -110,4 +110,4 @@ async def drop_what_has_left(
         collection = engine.collection(db, name)
         if collection is not None and bytes(collection.uuid) == bytes(row["uuid"]):
             await state.member.cursors.fail(row["ns"], dropped(collection))
-            await state.member.catalog(engine.drop_collection(collection, "migration"))
+            await state.member.catalog.change(engine.drop_collection(collection, "migration"))

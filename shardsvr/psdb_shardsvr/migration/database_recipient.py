@@ -62,9 +62,14 @@ async def expect_database(state: ShardingState, args: Document) -> None:
     if known is not None and known.identifier == bytes(identifier) and known.accepted:
         return  # the command was sent twice
     state.arrivals.latest[db] = arrival = Arrival(bytes(identifier))
-    reply = await state.config.command(
+    reply = await state.member.peers.config.command(
         "admin",
-        {"_configsvrGetOwnership": 1, "ns": db, "shard": state.member.shard_name, "id": identifier},
+        {
+            "_configsvrGetOwnership": 1,
+            "ns": db,
+            "shard": state.member.identity.shard_name,
+            "id": identifier,
+        },
     )
     if reply.get("outcome") is not None or db in state.sections.closed:
         raise _unexpected(db)
@@ -74,7 +79,7 @@ async def expect_database(state: ShardingState, args: Document) -> None:
         for collection in list(state.member.engine.collections(db)):
             if collection.ns not in sharded:
                 dropping = state.member.engine.drop_collection(collection, "migration")
-                await state.member.catalog(dropping)
+                await state.member.catalog.change(dropping)
                 _arrival(state, db, identifier, accepted=False)
         arrival.accepted = True
 
@@ -114,7 +119,7 @@ async def forget_copies(state: ShardingState, args: Document) -> None:
         for ns in sorted(arrival.made):
             collection = engine.collection(db, ns.partition(".")[2])
             if collection is not None and state.arrivals.latest.get(db) is arrival:
-                await state.member.catalog(engine.drop_collection(collection, "migration"))
+                await state.member.catalog.change(engine.drop_collection(collection, "migration"))
         arrival.made.clear()
 
 

@@ -217,7 +217,7 @@ class MigrationSource(SectionHolder):
 
     async def _to_recipient(self, command: Document) -> Document:
         try:
-            return await self.state.hand_over(self.document["toHost"], command)
+            return await self.state.member.peers.hand_over(self.document["toHost"], command)
         except MongoError as error:
             # Its code would be taken for this shard's own.
             lost = error.code in RETRYABLE_CODES or error.code == NOT_UNDER_WAY
@@ -240,7 +240,7 @@ class MigrationSource(SectionHolder):
                 "indexes": indexes,
                 "key": own.pattern.spec,
                 "range": self.document["range"],
-                "fromShard": self.member.shard_name,
+                "fromShard": self.member.identity.shard_name,
                 "epoch": own.version.epoch,
                 "timestamp": own.version.timestamp,
             }
@@ -349,7 +349,7 @@ class MigrationSource(SectionHolder):
     async def _commit(self) -> None:
         """Ask for the commit; an answer that does not come is found out by the fence."""
         try:
-            await self.state.config.command(
+            await self.state.member.peers.config.command(
                 "admin",
                 {
                     "_configsvrCommitMigration": 1,
@@ -357,7 +357,7 @@ class MigrationSource(SectionHolder):
                     "ns": self.ns,
                     "uuid": Binary(self.document["uuid"], 4),
                     "range": self.document["range"],
-                    "fromShard": self.member.shard_name,
+                    "fromShard": self.member.identity.shard_name,
                     "toShard": self.document["toShard"],
                 },
             )
@@ -447,7 +447,7 @@ async def finish(state: ShardingState, spec: Document) -> None:
         "_id": spec["_id"],
         "nss": ns,
         "collectionUuid": Binary(spec["uuid"], 4),
-        "donorShardId": member.shard_name,
+        "donorShardId": member.identity.shard_name,
         "range": spec["range"],
         "keyPattern": spec["keyPattern"],
         "whenToClean": "delayed",
@@ -466,7 +466,7 @@ async def finish(state: ShardingState, spec: Document) -> None:
 async def tell_recipient(state: ShardingState, spec: Document, *, committed: bool) -> None:
     """Tell the outcome; a recipient that does not hear it finds it out by itself."""
     try:
-        await state.hand_over(
+        await state.member.peers.hand_over(
             spec["toHost"],
             {"_shardsvrReceiveEnd": 1, "id": spec["_id"], "ns": spec["ns"], "committed": committed},
         )

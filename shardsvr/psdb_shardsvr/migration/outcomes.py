@@ -19,7 +19,7 @@ async def fence(state: ShardingState, identifier: Binary) -> str:
     """Return a change's outcome, `committed` or `aborted`; not committed yet, it never will be."""
     while True:
         try:
-            reply = await state.config.command(
+            reply = await state.member.peers.config.command(
                 "admin", {"_configsvrFenceMigration": 1, "id": identifier}
             )
         except MongoError as error:

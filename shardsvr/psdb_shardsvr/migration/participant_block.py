@@ -122,7 +122,7 @@ async def open_again(state: ShardingState, identifier: Any, ns: str) -> None:
             before, row = state.ownership(ns), reply.get("ownership")
             state.note_ownership(unit, ns, row)
             database = reply.get("database") or {}
-            if row is not None and database.get("primary") == state.member.shard_name:
+            if row is not None and database.get("primary") == state.member.identity.shard_name:
                 state.note_key(unit, ns, before, row)
         else:
             state.note_database(unit, ns, reply.get("database"))

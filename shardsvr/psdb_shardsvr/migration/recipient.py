@@ -146,14 +146,14 @@ async def make_collection(
             raise MongoError(
                 Code.INVALID_UUID, f"another collection {ns} with documents is on this shard"
             )
-        await member.catalog(member.engine.drop_collection(collection, "migration"))
+        await member.catalog.change(member.engine.drop_collection(collection, "migration"))
         collection = None
     if collection is None:
-        collection = await member.catalog(
+        collection = await member.catalog.change(
             member.engine.create_collection(db, name, options, bytes(uuid), "migration")
         )
     for spec in indexes:
-        await member.catalog(member.engine.create_index(collection, spec))
+        await member.catalog.change(member.engine.create_index(collection, spec))
     return collection
 
 
@@ -308,12 +308,12 @@ async def settle_incoming(state: ShardingState, *, besides: bytes = b"") -> None
         if identifier == besides:
             continue
         with contextlib.suppress(MongoError):  # nobody can say: it counts as running
-            reply = await state.config.command(
+            reply = await state.member.peers.config.command(
                 "admin",
                 {
                     "_configsvrGetOwnership": 1,
                     "ns": known.ns,
-                    "shard": state.member.shard_name,
+                    "shard": state.member.identity.shard_name,
                     "id": Binary(identifier, 4),
                 },
             )

@@ -25,7 +25,7 @@ async def carry_out(state: ShardingState, block: Any, replacement: Document) -> 
     await state.records.ready()
     if state.records.find(names.COORDINATORS, block) is None:
         return  # the section is open again: this news may be old
-    is_primary = (news["database"] or {}).get("primary") == member.shard_name
+    is_primary = (news["database"] or {}).get("primary") == member.identity.shard_name
     engine, uuid = member.engine, bytes(replacement["uuid"])
     state.successors.pop(uuid, None)
     with engine.unit() as unit:
@@ -40,10 +40,12 @@ async def carry_out(state: ShardingState, block: Any, replacement: Document) -> 
     if new is not None:
         # Of all parts' renamings change streams show one, and none of a resharding.
         by = "" if is_primary and replacement.get("shown") else "migration"
-        await member.catalog(engine.rename_collection(new, db, name, drop_target=True, by=by))
+        await member.catalog.change(
+            engine.rename_collection(new, db, name, drop_target=True, by=by)
+        )
         await member.cursors.fail(source, dropped(new))
     elif old is not None:
-        await member.catalog(engine.drop_collection(old, "migration"))
+        await member.catalog.change(engine.drop_collection(old, "migration"))
     if old is not None:
         await member.cursors.fail(target, dropped(old))
 

@@ -20,13 +20,7 @@ from psdb_query.updates import Update, compile_update
 from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.arguments.out_target import replacement_options
-from psdb_shardsvr.catalog.collections import (
-    check_database_case,
-    collection_for_write,
-    create_collection,
-    not_on_view,
-    ready,
-)
+from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.catalog.timeseries import check_measurement
 from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
@@ -62,24 +56,24 @@ async def out(ports: Ports, target: OutTarget, batches: AsyncIterator[Batch]) ->
     old = member.engine.collection(target.database, target.collection)
     options = replacement_options(target, None if old is None else old.options)
     name = f"{OUT_PREFIX}{member.world.random.uuid().hex()}"
-    env = member.env()
-    check_database_case(member, target.database)
-    made = await create_collection(member, target.database, name, options)
+    env = member.contexts.env()
+    member.catalog.check_database_case(target.database)
+    made = await member.collections.create(ports.op, target.database, name, options)
     try:
         if old is not None:
             for index in list(old.indexes.values()):
                 if index.name not in made.indexes:
-                    await member.catalog(member.engine.create_index(made, index.spec))
+                    await member.catalog.change(member.engine.create_index(made, index.spec))
         async for batch in batches:
             await _fill(ports, made, batch, env)
-        await member.catalog(
+        await member.catalog.change(
             member.engine.rename_collection(
                 made, target.database, target.collection, drop_target=True
             )
         )
     except BaseException:
         if member.engine.collection(target.database, name) is made:
-            await member.catalog(member.engine.drop_collection(made))
+            await member.catalog.change(member.engine.drop_collection(made))
         raise
 
 
@@ -131,10 +125,10 @@ async def merge(
     for statement in target.statements(batch, env, key):
         await member.engine.room()
         merging = _Merge(ports, statement, env, target)
-        collection = await _merged_into(member, target, statement)
+        collection = await _merged_into(member, ports.op, target, statement)
         try:
             while not await merging.attempt(ports.op, collection):
-                collection = await _merged_into(member, target, statement)
+                collection = await _merged_into(member, ports.op, target, statement)
         except MongoError as error:
             failed = failed or error
         await ports.checkpoint(1)
@@ -142,12 +136,12 @@ async def merge(
 
 
 async def _merged_into(
-    member: Member, target: MergeTarget, statement: MergeStatement
+    member: Member, op: Operation, target: MergeTarget, statement: MergeStatement
 ) -> Collection | None:
     """Return the target as it is now, made if the statement may insert."""
     if statement.upsert or statement.kind == "insert":
-        return await collection_for_write(member, target.database, target.collection)
-    collection = await ready(member, target.database, target.collection)
+        return await member.collections.for_write(op, target.database, target.collection)
+    collection = await member.collections.ready(op, target.database, target.collection)
     _check_target(member, target.database, target.collection)
     return collection
 
@@ -210,7 +204,7 @@ class _Merge:
 
     def _context(self) -> CompileContext:
         collation = self.collation
-        return self.member.context(
+        return self.member.contexts.context(
             None if collation is None else collation.document(), scripts=True
         )
 

@@ -27,7 +27,7 @@ from psdb_server.auth.ownership import own_rows
 from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
-from psdb_shardsvr.catalog.collections import not_on_view, not_the_views, resolve_view
+from psdb_shardsvr.catalog.collections import not_on_view, not_the_views
 from psdb_shardsvr.commands.diagnostics.stats import storage_stats
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.member import Member
@@ -78,7 +78,7 @@ class Ports:
 
     def state_of(self, collection: Collection) -> State:
         """Return the state of a collection that the pipeline reads."""
-        return self.member.state_of(self.op, collection)
+        return self.member.collections.state_of(self.op, collection)
 
     async def checkpoint(self, documents: int) -> None:
         """Count work; see `Operation.checkpoint`."""
@@ -130,7 +130,10 @@ class Ports:
     ) -> AsyncIterator[Batch]:
         """Read what a filter matches of a collection."""
         pipeline = compile_pipeline(
-            [{"$match": spec}], self.member.context(), database=database, collection=collection
+            [{"$match": spec}],
+            self.member.contexts.context(),
+            database=database,
+            collection=collection,
         )
         return self.foreign(database, collection).run(pipeline, env)
 
@@ -164,14 +167,15 @@ class Foreign:
     def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
         """Run a compiled pipeline over it."""
         ports = self._ports
-        collection = ports.member.collection(ports.op, self._db, self._name)
+        collection = ports.member.collections.get(ports.op, self._db, self._name)
         if collection is not None and collection.is_view:
-            name, prefix, collation = resolve_view(ports.member, self._db, collection)
+            name, prefix, collation = ports.member.catalog.resolve_view(self._db, collection)
             if not same_collation(
-                ports.member.context(collation).collation, pipeline.context.expressions.collation
+                ports.member.contexts.context(collation).collation,
+                pipeline.context.expressions.collation,
             ):
                 raise not_the_views(collection)
-            collection = ports.member.collection(ports.op, self._db, name)
+            collection = ports.member.collections.get(ports.op, self._db, name)
             pipeline = compile_pipeline(
                 [*prefix, *pipeline.spec],
                 pipeline.context.expressions,
@@ -187,7 +191,7 @@ class Foreign:
     ) -> Batch | None:
         """Fetch by an index of which `path` is the first field; None without one."""
         member = self._ports.member
-        collection = member.collection(self._ports.op, self._db, self._name)
+        collection = member.collections.get(self._ports.op, self._db, self._name)
         if collection is None or collection.is_view:
             return None
         if not any(_serves(index, path, collation) for index in collection.indexes.values()):
@@ -195,7 +199,9 @@ class Foreign:
         context = CompileContext(collation=collation)
         chosen = compile_filter({path: {"$in": values}}, context)
         state = self._ports.state_of(collection)
-        execution = plan_query(Query(state, chosen, member.env(), collation=collation)).open()
+        execution = plan_query(
+            Query(state, chosen, member.contexts.env(), collation=collation)
+        ).open()
         found: Batch = []
         while not execution.done:
             found += [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
@@ -396,8 +402,8 @@ def _coll_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Batch:
         "host": member.host,
         "localTime": DatetimeMS(member.world.clock.now_ms()),
     }
-    if member.shard_name is not None:
-        row = {"ns": ns, "shard": member.shard_name, **row}
+    if member.identity.shard_name is not None:
+        row = {"ns": ns, "shard": member.identity.shard_name, **row}
     if "latencyStats" in spec:
         usage = getattr(collection, "usage", None) or Usage()
         histograms = bool(spec["latencyStats"].get("histograms", False))
@@ -434,7 +440,11 @@ def _index_stats(ports: Ports, _spec: Any, db: str, name: str | None) -> Batch:
             "key": index.key_pattern,
             "host": ports.member.host,
             "accesses": {"ops": Int64(index.accesses), "since": DatetimeMS(index.since_ms)},
-            **({"shard": ports.member.shard_name} if ports.member.shard_name else {}),
+            **(
+                {"shard": ports.member.identity.shard_name}
+                if ports.member.identity.shard_name
+                else {}
+            ),
             "spec": index.spec,
             **({} if index.ready else {"building": True}),
         }
@@ -472,7 +482,7 @@ def _plan_cache_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Bat
     from psdb_shardsvr.commands.settings.plan_cache import describe_cache
 
     assert name is not None
-    if spec.get("allHosts") and ports.member.shard_name is None:
+    if spec.get("allHosts") and ports.member.identity.shard_name is None:
         raise MongoError(
             4503200, "$planCacheStats stage supports allHosts parameter only for sharded clusters"
         )
@@ -482,8 +492,8 @@ def _plan_cache_stats(ports: Ports, spec: Any, db: str, name: str | None) -> Bat
     if collection.is_view:
         return []
     place: Document = {"host": ports.member.host}
-    if ports.member.shard_name is not None:
-        place["shard"] = ports.member.shard_name
+    if ports.member.identity.shard_name is not None:
+        place["shard"] = ports.member.identity.shard_name
     return [{**row, **place} for row in describe_cache(collection)]
 
 

@@ -15,7 +15,7 @@ class SpillFile(Spill):
 
     def __init__(self, member: Member) -> None:
         disk = member.world.disk
-        folder = f"{member.dbpath}/spill"
+        folder = f"{member.storage.dbpath}/spill"
         disk.make_dirs(folder)
         self._path = f"{folder}/{member.world.random.uuid().hex()}"
         super().__init__(disk, disk.open(self._path))
@@ -29,6 +29,6 @@ class SpillFile(Spill):
 def sweep(member: Member) -> None:
     """Remove what an earlier run left behind."""
     disk = member.world.disk
-    folder = f"{member.dbpath}/spill"
+    folder = f"{member.storage.dbpath}/spill"
     for name in disk.list(folder):
         disk.remove(f"{folder}/{name}")

@@ -18,7 +18,7 @@ from psdb_base.values import MISSING, Document
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_store.records.collection import Collection
 
 COUNT_MAX: Final = 1000
@@ -47,7 +47,7 @@ _READS_ALL: Final = frozenset(
 )
 
 
-def behind(request: Request) -> Collection | None:
+def behind(collections: CollectionAccess, request: Request) -> Collection | None:
     """Return the time-series collection whose buckets a command is about, if it is about any.
 
     A read of some buckets only is left to be refused.
@@ -55,7 +55,7 @@ def behind(request: Request) -> Collection | None:
     name = request.target
     if type(name) is not str or not name.startswith(BUCKETS):
         return None
-    found = member_of(request).collection(request.op, request.db, name.removeprefix(BUCKETS))
+    found = collections.get(request.op, request.db, name.removeprefix(BUCKETS))
     if found is None or not found.is_timeseries:
         return None
     args = request.args

@@ -75,7 +75,7 @@ class TailSource:
     ) -> None:
         self._member = member
         self._collection = collection
-        self.state: State = member.state_of(op, collection)
+        self.state: State = member.collections.state_of(op, collection)
         self._filter = chosen
         self._env = env
         self._projection = projection

@@ -42,7 +42,7 @@ async def heed(replica_set: ReplicaSet, question: Document) -> None:
     """Take another id if a primary says that this one is another member's."""
     if TAKEN in question:
         # On a slow disk the primary gives up asking; folder and core must still get the same id.
-        await asyncio.shield(replica_set.member.keep(_become_another(replica_set, question)))
+        await asyncio.shield(replica_set.member.tasks.keep(_become_another(replica_set, question)))
 
 
 async def _become_another(replica_set: ReplicaSet, question: Document) -> None:

@@ -17,6 +17,7 @@ from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import RoleChange
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
+from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.replication import identity, log_format, membership, states, stepdown
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
 from psdb_shardsvr.replication.consensus.driver import Driver
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
 
-class ReplicaSet:
+class ReplicaSet(ReplicationRole):
     """The replication side of one member.
 
     Attributes:
@@ -55,14 +56,16 @@ class ReplicaSet:
 
     """
 
+    is_replicated = True
+
     def __init__(self, member: Member, name: str) -> None:
+        super().__init__()
         self.member = member
         self.log = member.world.log.bind(component="REPL")
         self.name = name
         self.config: ReplSetConfig | None = None
         self.driver: Driver | None = None
         self.life = member.world.random.uuid().hex()
-        self.is_primary = False
         self.is_removed = False
         self.installing = False
         self.election_time = Timestamp(0, 0)
@@ -182,9 +185,8 @@ class ReplicaSet:
             member.engine.raft_log.step_down(not_primary(), stepped_down())
             engine = await self.snapshots.install(message)
             engine.writer.refusal = engine.writer.failure or not_primary()
-            old, member.engine = member.engine, engine
-            engine.writer.shard_key = old.writer.shard_key
-            member.follow_log()
+            old = member.engine
+            member.storage.install(engine)
             # Some may have come to wait there meanwhile.
             old.raft_log.step_down(not_primary(), stepped_down())
             self.local = LocalCollections(self)

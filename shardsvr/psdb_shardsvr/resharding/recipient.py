@@ -51,9 +51,14 @@ async def begin(state: ShardingState, args: Document) -> None:
     async with locked(member, ns):
         if bytes(identifier) in state.successors:
             return
-        reply = await state.config.command(
+        reply = await state.member.peers.config.command(
             "admin",
-            {"_configsvrGetOwnership": 1, "ns": ns, "shard": member.shard_name, "id": identifier},
+            {
+                "_configsvrGetOwnership": 1,
+                "ns": ns,
+                "shard": member.identity.shard_name,
+                "id": identifier,
+            },
         )
         if reply["outcome"] is not None or bytes(identifier) in member.engine.catalog.by_uuid:
             raise GivenUpError
@@ -94,4 +99,4 @@ async def discard(state: ShardingState, args: Document) -> None:
         state.successors.pop(bytes(args["id"]), None)
         collection = member.engine.collection(*ns.split(".", 1))
         if collection is not None:
-            await member.catalog(member.engine.drop_collection(collection, "migration"))
+            await member.catalog.change(member.engine.drop_collection(collection, "migration"))

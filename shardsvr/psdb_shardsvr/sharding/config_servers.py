@@ -11,13 +11,12 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base import order
 from psdb_base.errors import MongoError
-from psdb_shardsvr.catalog.compatibility import COLLECTION
+from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_wire.connectors import is_same_set
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
-IDENTITY: Final = "shardIdentity"
 _LOOK_SECONDS: Final = 1.0
 
 
@@ -25,11 +24,15 @@ async def follow(member: Member) -> None:
     """Write down each change of the config servers' set, for ever."""
     while True:
         await asyncio.sleep(_LOOK_SECONDS)
-        if not member.is_primary or member.shard_name is None or member.config_host is None:
+        if (
+            not member.is_primary
+            or member.identity.shard_name is None
+            or member.identity.config_host is None
+        ):
             continue
         try:
-            host = member.sharding.config.follow()
-            if host is not None and not is_same_set(host, member.config_host):
+            host = member.peers.config.follow()
+            if host is not None and not is_same_set(host, member.identity.config_host):
                 _write(member, host)
         except MongoError as error:
             member.sharding.log.warning(
@@ -38,8 +41,8 @@ async def follow(member: Member) -> None:
 
 
 def _write(member: Member, host: str) -> None:
-    collection = member.engine.collection("admin", COLLECTION)
-    record = None if collection is None else collection.by_id(order.key(IDENTITY))
+    collection = member.engine.collection("admin", VERSION_COLLECTION)
+    record = None if collection is None else collection.by_id(order.key(SHARD_IDENTITY))
     if collection is None or record is None:
         return
     with member.engine.unit() as unit:

@@ -48,10 +48,8 @@ class Records:
 
     async def ready(self) -> None:
         """Make the collections; no await may come between this and a `put` in a unit."""
-        from psdb_shardsvr.catalog.collections import collection_for_write
-
         for name in ALL:
-            await collection_for_write(self._member, "config", name)
+            await self._member.catalog.for_write("config", name)
 
     def collection(self, name: str) -> Collection | None:
         """Return one of the collections, None before the first use."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_shardsvr.commands.coordinated import PrimaryOnlyService
@@ -23,7 +22,6 @@ from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.scope import Attempts
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
-from psdb_wire.connectors import Connectors, Peer
 
 if TYPE_CHECKING:
     from psdb_shardsvr.coordination.coordinator import Coordinator
@@ -66,7 +64,6 @@ class ShardingState:
         self.arrivals = Arrivals()
         self.successors: dict[bytes, Successor] = {}
         self.wake = asyncio.Event()
-        self._ways = Connectors(self._connect)
         self._tasks_at: tuple[Any, ...] = ()
         self._tasks: dict[str, list[Document]] = {}
 
@@ -117,11 +114,11 @@ class ShardingState:
         """Tell whether this shard is a database's primary, also before it relied on that."""
         if self.database(db) is not None:
             return True
-        reply: Document = await self.config.command(
+        reply: Document = await self.member.peers.config.command(
             "admin", {"_configsvrGetDatabase": 1, "database": db}
         )
         row = reply["database"]
-        return row is not None and row["primary"] == self.member.shard_name
+        return row is not None and row["primary"] == self.member.identity.shard_name
 
     def tasks(self, ns: str) -> list[Document]:
         """Return the range deletions of a collection."""
@@ -144,43 +141,6 @@ class ShardingState:
         if in_past and ownership.version.major > 1:
             return False
         return self.ownership(ownership.ns) is ownership and not self.tasks(ownership.ns)
-
-    def peer(self, host: str) -> Peer:
-        """Return the way to another member or the config server."""
-        return self._ways.to(host)
-
-    async def hand_over(self, host: str, command: Document) -> Document:
-        """Run a command of a move on the shard that takes something over; return its reply.
-
-        It hears the time here first: what it notes then is younger than every snapshot that was
-        read here, so that none is read there as if nothing had moved.
-        """
-        time: Document = {"clusterTime": self.member.clock.now}
-        reply: Document = await self.peer(host).command("admin", {**command, "$clusterTime": time})
-        return reply
-
-    async def close(self) -> None:
-        """Give up the ways to other members."""
-        for way in self._ways.all():
-            await way.close()
-
-    def _connect(self, host: str) -> Peer:
-        if self.member.connect is None:
-            raise MongoError(
-                Code.SHARDING_STATE_NOT_INITIALIZED, "this member cannot reach other members"
-            )
-        return self.member.connect(host)
-
-    @property
-    def config(self) -> Peer:
-        """The way to the config server."""
-        host = self.member.config_host
-        if host is None:
-            raise MongoError(
-                Code.SHARDING_STATE_NOT_INITIALIZED,
-                "this shard was not told where its config server is",
-            )
-        return self.peer(host)
 
     # -- news from the config server -------------------------------------------------------------
 
@@ -213,10 +173,14 @@ class ShardingState:
 
         """
         own = self.ownership(ns)
-        command: Document = {"_configsvrGetOwnership": 1, "ns": ns, "shard": self.member.shard_name}
+        command: Document = {
+            "_configsvrGetOwnership": 1,
+            "ns": ns,
+            "shard": self.member.identity.shard_name,
+        }
         if own is not None:
             command["timestamp"], command["since"] = own.age
-        reply: Document = await self.config.command("admin", command)
+        reply: Document = await self.member.peers.config.command("admin", command)
         row = reply.get("ownership")
         if own is not None and row is not None and "changed" in row:
             reply["ownership"] = own.updated(row)
@@ -260,7 +224,7 @@ class ShardingState:
 
     def note_database(self, unit: WriteUnit, db: str, row: Document | None) -> None:
         """Put what the config server says of a database into a unit."""
-        if row is None or row["primary"] != self.member.shard_name:
+        if row is None or row["primary"] != self.member.identity.shard_name:
             if self.database(db) is not None:
                 self.records.remove(unit, names.DATABASES, db)
             return

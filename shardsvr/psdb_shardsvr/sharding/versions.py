@@ -122,7 +122,7 @@ class ShardVersionCheck:
             refreshes += 1
             if not self._state.member.is_primary:
                 await self._wait_to_apply(ns)
-            elif self._state.member.config_host is None:
+            elif self._state.member.identity.config_host is None:
                 raise problem  # a shard that was removed: whoever asks it relies on old routes
             else:
                 await self._state.refresh(ns)  # without the config server nobody can say what holds
@@ -169,7 +169,7 @@ class ShardVersionCheck:
                 "ns": ns,
                 "vReceived": received.document,
                 "vWanted": wanted.document,
-                "shardId": self._state.member.shard_name or "",
+                "shardId": self._state.member.identity.shard_name or "",
             },
         )
 

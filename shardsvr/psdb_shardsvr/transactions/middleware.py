@@ -42,7 +42,7 @@ class StatementSteps:
     def check_member(self, _request: Request) -> None:
         """Raise 20 on a server that belongs neither to a replica set nor to a cluster."""
         member = self._member
-        if member.replica_set is None and member.shard_name is None:
+        if member.replica_set is None and member.identity.shard_name is None:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
                 "Transaction numbers are only allowed on a replica set member or mongos",

@@ -263,14 +263,14 @@ class Transactions:
             self._count(transaction)
         else:
             self.metrics.prepared += 1
-            self._member.keep(self._decided(transaction, transaction.work.prepared))
+            self._member.tasks.keep(self._decided(transaction, transaction.work.prepared))
         if transaction.timer is not None:
             transaction.timer.cancel()
         transaction.timer = transaction.connection = None
         cursors = self._member.cursors
         for cursor in list(cursors.open.values()):
             if cursor.txn_number == transaction.number and cursor.lsid == transaction.lsid:
-                self._member.keep(cursors.kill(cursor.id))
+                self._member.tasks.keep(cursors.kill(cursor.id))
 
     async def _decided(self, transaction: SessionTransaction, prepared: Prepared) -> None:
         """Count one that was prepared when its decision has taken effect."""

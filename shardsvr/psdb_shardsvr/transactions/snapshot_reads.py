@@ -109,12 +109,12 @@ class History:
         now = self._member.world.clock.monotonic()
         if self._used is not None and (now - self._used) * 1000 > self.milliseconds:
             self._used = None
-            self._member.engine.keep_history(self._member.store_options.history_ms)
+            self._member.engine.keep_history(self._member.storage.options.history_ms)
 
 
 async def at_one_moment(member: Member, request: Request, run: Run) -> Reply:
     """Run a command that reads at a moment."""
-    if member.replica_set is None and member.shard_name is None:
+    if member.replica_set is None and member.identity.shard_name is None:
         raise MongoError(
             Code.NOT_A_REPLICA_SET,
             "node needs to be a replica set member to use readConcern: snapshot",

@@ -30,8 +30,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.commands.coordinated import retrieve_error
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.core.tasks import retrieve_error
 from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class TwoPhaseCommit(Coordinator):
         super().__init__(member, kind, document, is_new=is_new)
         self._session = lsid, number = _key(document)
         self._fields = {"lsid": lsid.document, "txnNumber": Int64(number), "autocommit": False}
-        name, rows = member.shard_name, document["participants"]
+        name, rows = member.identity.shard_name, document["participants"]
         self._own: list[Document] = [row for row in rows if row["shard"] == name]
         self._others: list[Document] = [row for row in rows if row["shard"] != name]
 
@@ -162,7 +162,7 @@ class TwoPhaseCommit(Coordinator):
         return {}
 
     async def _ask(self, participant: Document, command: Document) -> Document:
-        return await self.member.sharding.hand_over(participant["host"], command | self._fields)
+        return await self.member.peers.hand_over(participant["host"], command | self._fields)
 
 
 TWO_PHASE_COMMIT = Kind(

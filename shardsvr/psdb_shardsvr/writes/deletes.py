@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.selections import (
@@ -21,7 +21,7 @@ from psdb_store.transactions.write_intents import IntentConflictError
 
 
 async def delete_statement(
-    request: Request,
+    request: Request[Member],
     name: str,
     selection: Selection,
     *,
@@ -36,7 +36,7 @@ async def delete_statement(
         How many documents were deleted, and the first of them with `keep_image`.
 
     """
-    member = member_of(request)
+    member = request.node
     collection = await writable(request, name)
     if collection is None:
         return 0, None
@@ -50,7 +50,7 @@ async def delete_statement(
 
 
 async def _delete_first(
-    request: Request,
+    request: Request[Member],
     name: str,
     selection: Selection,
     writer: Writer,
@@ -99,11 +99,11 @@ def _delete_some(
 
 
 async def _delete_many(
-    request: Request, collection: Collection, selection: Selection, writer: Writer
+    request: Request[Member], collection: Collection, selection: Selection, writer: Writer
 ) -> int:
     """Delete all that match, in units."""
-    member = member_of(request)
-    execution = matching(member.state_of(request.op, collection), selection, limit=None)
+    member = request.node
+    execution = matching(member.collections.state_of(request.op, collection), selection, limit=None)
     request.op.ran(execution)
     deleted = 0
     while True:

@@ -13,8 +13,8 @@ from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
-from psdb_shardsvr.catalog.collections import check_uuid, collection_for_write, member_of
 from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, units
@@ -48,7 +48,7 @@ class InsertRun:
 
     def __init__(
         self,
-        request: Request,
+        request: Request[Member],
         name: str,
         writer: Writer,
         *,
@@ -57,7 +57,7 @@ class InsertRun:
         first: int = 0,
     ) -> None:
         self.request = request
-        self.member = member_of(request)
+        self.member = request.node
         self.name = name
         self.writer = writer
         self.ordered = ordered
@@ -77,9 +77,13 @@ class InsertRun:
             with waiting():
                 await member.engine.room()
             try:
-                check_uuid(request, request.db, self.name)
-                collection = await collection_for_write(member, request.db, self.name, request.op)
-                check_uuid(request, request.db, self.name)
+                request.node.collections.check_uuid(
+                    request.op, request.db, self.name, request.args.get("collectionUUID")
+                )
+                collection = await member.collections.for_write(request.op, request.db, self.name)
+                request.node.collections.check_uuid(
+                    request.op, request.db, self.name, request.args.get("collectionUUID")
+                )
             except MongoError as error:
                 if error.code not in _OF_EACH:
                     raise
@@ -102,7 +106,9 @@ class InsertRun:
     def _unit(self, collection: Collection, raws: list[bytes], position: int) -> tuple[int, bool]:
         """Insert one unit's worth; return the next position and whether to stop."""
         member, writer = self.member, self.writer
-        env = member.env() if self.validate and collection.options.get("validator") else None
+        env = (
+            member.contexts.env() if self.validate and collection.options.get("validator") else None
+        )
         stop, size = False, 0
         end = min(position + units.DOCUMENTS_MAX, len(raws))
         scope = member.sharding.versions.scope(self.request, self.name)

@@ -16,7 +16,8 @@ from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.catalog.collections import check_writable_name, member_of, not_on_view, ready
+from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query, split_natural
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes import units
@@ -48,7 +49,7 @@ class Selection:
 
 
 def compile_selection(
-    request: Request,
+    request: Request[Member],
     name: str,
     spec: Document,
     *,
@@ -73,14 +74,16 @@ def compile_selection(
         multi: All matching documents are meant.
 
     """
-    member = member_of(request)
+    member = request.node
     if collation is None:
-        collection = member.collection(request.op, request.db, name)
+        collection = member.collections.get(request.op, request.db, name)
         collation = None if collection is None else collection.options.get("collation")
-    context = member.context(collation, let, api_strict=request.generic.api_strict, scripts=True)
+    context = member.contexts.context(
+        collation, let, api_strict=request.generic.api_strict, scripts=True
+    )
     if variables:
         context = context.binding(*variables)
-    env = member.env(let, request.op)
+    env = member.contexts.env(let, request.op)
     sort, hint = split_natural(sort, hint)
     sorter = None
     if sort:
@@ -95,10 +98,10 @@ def compile_selection(
     return selection
 
 
-async def writable(request: Request, name: str) -> Collection | None:
+async def writable(request: Request[Member], name: str) -> Collection | None:
     """Return a collection when it may be written to, None when there is none of the name."""
     check_writable_name(request.db, name)
-    collection = await ready(member_of(request), request.db, name, request.op)
+    collection = await request.node.collections.ready(request.op, request.db, name)
     if collection is not None and collection.is_view:
         raise not_on_view(collection)
     return collection
@@ -121,16 +124,16 @@ def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExe
 
 
 async def latest_matches(
-    request: Request, collection: Collection, selection: Selection, execution: AnyExecution
+    request: Request[Member], collection: Collection, selection: Selection, execution: AnyExecution
 ) -> list[Record]:
     """Return the next records of an execution as they are now, those that still match."""
     found: list[Record] = []
     records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
-    member = member_of(request)
+    member = request.node
     if selection.filter.is_scripted and not still_writable(request, collection):
         if await writable(request, collection.name) is not collection:
             return []
-    state = member.state_of(request.op, collection)
+    state = member.collections.state_of(request.op, collection)
     for record in records:
         latest = state.get(record.rid)
         if latest is record or (latest is not None and execution.matches(latest)):
@@ -163,15 +166,15 @@ def point_record(state: State, selection: Selection) -> tuple[bool, Record | Non
 
 
 async def first_match(
-    request: Request, collection: Collection, selection: Selection
+    request: Request[Member], collection: Collection, selection: Selection
 ) -> Record | None:
     """Find the first document a statement selects.
 
     There is no await between the look at the record and this coroutine's return, so the caller
     may change the record at once. None also when the collection was dropped meanwhile.
     """
-    member = member_of(request)
-    state = member.state_of(request.op, collection)
+    member = request.node
+    state = member.collections.state_of(request.op, collection)
     is_point, record = point_record(state, selection)
     if is_point:
         request.op.by_id = record is not None
@@ -198,11 +201,11 @@ async def first_match(
             return None
 
 
-def still_writable(request: Request, collection: Collection) -> bool:
+def still_writable(request: Request[Member], collection: Collection) -> bool:
     """Tell whether a collection that was looked up may be written to without a further look."""
     return (
         collection.busy is None
-        and member_of(request).collection(request.op, request.db, collection.name) is collection
+        and request.node.collections.get(request.op, request.db, collection.name) is collection
     )
 
 

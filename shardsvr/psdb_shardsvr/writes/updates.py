@@ -12,7 +12,6 @@ from psdb_query.context import CompileContext
 from psdb_query.updates import Update, check_id, compile_update
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog import timeseries
-from psdb_shardsvr.catalog.collections import collection_for_write, member_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, shard_key_change, units
@@ -74,7 +73,7 @@ def compile_update_statement(statement: Document, context: CompileContext) -> Up
 
 
 async def update_statement(
-    request: Request,
+    request: Request[Member],
     name: str,
     selection: Selection,
     update: Update,
@@ -129,7 +128,7 @@ async def update_statement(
 
 
 async def _update_once(
-    request: Request,
+    request: Request[Member],
     name: str,
     selection: Selection,
     update: Update,
@@ -141,9 +140,9 @@ async def _update_once(
     validate: bool,
     keep_images: bool,
 ) -> UpdateResult:
-    member, db, op = member_of(request), request.db, request.op
+    member, db, op = request.node, request.db, request.op
     if upsert:
-        collection: Collection | None = await collection_for_write(member, db, name, op)
+        collection: Collection | None = await member.collections.for_write(op, db, name)
     else:
         collection = await writable(request, name)
     result = UpdateResult()
@@ -168,7 +167,7 @@ async def _update_once(
         document = await Outcomes(update, selection.context, selection.env).upsert(
             request.op, selection.spec, member.world.random.object_id
         )
-    collection = await collection_for_write(member, db, name, op)
+    collection = await member.collections.for_write(op, db, name)
     _upsert(
         member,
         collection,
@@ -208,7 +207,7 @@ class _Updater:
         self.validate = validate and bool(collection.options.get("validator"))
         self.outcomes = Outcomes(update, selection.context, selection.env)
 
-    async def first(self, request: Request) -> Record | None:
+    async def first(self, request: Request[Member]) -> Record | None:
         """Find the first match, ready to be written; see `first_match`."""
         collection, outcomes = self.collection, self.outcomes
         record = await first_match(request, collection, self.selection)
@@ -216,11 +215,14 @@ class _Updater:
             await outcomes.prepare(request.op, [record])
             if not await self._is_there(request):
                 return None
-            if self.member.state_of(request.op, collection).get(record.rid) is not record:
+            if (
+                self.member.collections.state_of(request.op, collection).get(record.rid)
+                is not record
+            ):
                 record = await first_match(request, collection, self.selection)
         return record
 
-    async def _is_there(self, request: Request) -> bool:
+    async def _is_there(self, request: Request[Member]) -> bool:
         """Wait until the collection may be written; tell whether it is still the same."""
         if still_writable(request, self.collection):
             return True
@@ -238,9 +240,9 @@ class _Updater:
                 writer.record(unit, index, update_record(result, keep_images=keep_images))
             writer.commit(unit)
 
-    async def many(self, request: Request) -> None:
+    async def many(self, request: Request[Member]) -> None:
         """Update all that match, each once, in units."""
-        state = self.member.state_of(request.op, self.collection)
+        state = self.member.collections.state_of(request.op, self.collection)
         execution = matching(state, self.selection, limit=None)
         request.op.ran(execution)
         seen: set[int] = set()
@@ -264,7 +266,7 @@ class _Updater:
                 return
 
     async def _prepared(
-        self, request: Request, execution: Any, records: list[Record]
+        self, request: Request[Member], execution: Any, records: list[Record]
     ) -> tuple[list[Record], list[Record]]:
         """Return the records that may be written at once, and those that changed meanwhile."""
         outcomes = self.outcomes
@@ -273,7 +275,7 @@ class _Updater:
         await outcomes.prepare(request.op, records)
         if not await self._is_there(request):
             return [], []
-        state = self.member.state_of(request.op, self.collection)
+        state = self.member.collections.state_of(request.op, self.collection)
         ready, again = [], []
         for record in records:
             latest = state.get(record.rid)

@@ -49,7 +49,7 @@ class Node:
         world = real_world()
         options = {"replication": {"replSetName": "rs0"}, "net": {"bindIp": "127.0.0.1"}}
         self.member = Member(world, MEMBER_COMMANDS, options, str(self.folder))
-        self.member.store_options = OPTIONS
+        self.member.storage.options = OPTIONS
         await self.member.start()
         server = Server(world, self.member.handle)
         self.member.server = server

@@ -12,14 +12,14 @@ from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import read_privileges
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.auth.store import ROLES, USERS
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 
 _KINDS: Final = (("tempUsersCollection", USERS, "user"), ("tempRolesCollection", ROLES, "role"))
 
 
-async def merge(request: Request) -> Reply:
+async def merge(request: Request[Member]) -> Reply:
     """Add those that are missing; with `drop`, put them in the place of those that are there."""
-    args, store = request.args, member_of(request).accounts
+    args, store = request.args, request.node.accounts
     given = {
         kind: _read(request, args[field], word) for field, kind, word in _KINDS if args.get(field)
     }
@@ -41,12 +41,12 @@ async def merge(request: Request) -> Reply:
     return {}
 
 
-def _read(request: Request, ns: str, word: str) -> dict[str, Document]:
+def _read(request: Request[Member], ns: str, word: str) -> dict[str, Document]:
     """Return the users or roles of a collection that belong to the chosen database, by `_id`."""
     db, _, name = ns.partition(".")
     if db != "admin":
         raise MongoError(Code.BAD_VALUE, f"{ns} is no collection of the admin database")
-    collection = member_of(request).engine.collection(db, name)
+    collection = request.node.collections.latest(request.op, db, name)
     found = {}
     for record in [] if collection is None else collection.scan(None, collection.count):
         one = record.document()

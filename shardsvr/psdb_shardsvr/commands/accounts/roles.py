@@ -15,6 +15,7 @@ from psdb_server.auth.role_documents import describe, read_privileges
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.auth.store import ROLES, USERS, AccountStore
 from psdb_shardsvr.commands.accounts.users import asked_for, read_roles, store_of
+from psdb_shardsvr.member import Member
 
 
 def _check_reach(role: Name, privileges: Privileges, roles: list[Name]) -> None:
@@ -57,7 +58,7 @@ def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Docum
     return document
 
 
-async def create_role(request: Request) -> Reply:
+async def create_role(request: Request[Member]) -> Reply:
     """Make a role."""
     args, store, role = request.args, store_of(request), Name(request.db, request.target)
     if not role.name:
@@ -89,7 +90,7 @@ async def create_role(request: Request) -> Reply:
     return {}
 
 
-async def update_role(request: Request) -> Reply:
+async def update_role(request: Request[Member]) -> Reply:
     """Change a role; what is not named stays as it is."""
     args, store, role = request.args, store_of(request), Name(request.db, request.target)
     if not {"privileges", "roles", "authenticationRestrictions"} & set(args):
@@ -114,7 +115,7 @@ async def update_role(request: Request) -> Reply:
     return {}
 
 
-async def change_roles(request: Request) -> Reply:
+async def change_roles(request: Request[Member]) -> Reply:
     """Grant roles to a role, or take them back."""
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["roles"]:
@@ -133,7 +134,7 @@ async def change_roles(request: Request) -> Reply:
     return {}
 
 
-async def change_privileges(request: Request) -> Reply:
+async def change_privileges(request: Request[Member]) -> Reply:
     """Grant privileges to a role, or take them back."""
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["privileges"]:
@@ -154,7 +155,7 @@ async def change_privileges(request: Request) -> Reply:
     return {}
 
 
-async def drop_role(request: Request) -> Reply:
+async def drop_role(request: Request[Member]) -> Reply:
     """Remove a role, from those who have it as well."""
     store, role = store_of(request), Name(request.db, request.target)
     _existing(store, role)
@@ -162,7 +163,7 @@ async def drop_role(request: Request) -> Reply:
     return {}
 
 
-async def drop_all_roles(request: Request) -> Reply:
+async def drop_all_roles(request: Request[Member]) -> Reply:
     """Remove the roles of a database that people have made."""
     store = store_of(request)
     gone = [Name(one["db"], one["role"]) for one in store.all(ROLES, request.db)]
@@ -187,7 +188,7 @@ async def _remove(store: AccountStore, gone: list[Name]) -> None:
 # -- telling of roles --------------------------------------------------------------------------
 
 
-async def roles_info(request: Request) -> Reply:
+async def roles_info(request: Request[Member]) -> Reply:
     """Tell of roles: one, several, all of a database."""
     args, store = request.args, store_of(request)
     names = asked_for(request, "role")

@@ -18,7 +18,7 @@ from psdb_server.auth.role_documents import describe
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.node import Node
 from psdb_shardsvr.auth.store import USERS, AccountStore
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 
 _NOT_EXTERNAL: Final = (
     "Must provide a 'pwd' field for all user documents, except those with '$external' as the "
@@ -26,12 +26,12 @@ _NOT_EXTERNAL: Final = (
 )
 
 
-def store_of(request: Request) -> AccountStore:
+def store_of(request: Request[Member]) -> AccountStore:
     """Return the member's users and roles."""
-    return member_of(request).accounts
+    return request.node.accounts
 
 
-def read_roles(request: Request, rows: list[Any], store: AccountStore) -> list[Name]:
+def read_roles(request: Request[Member], rows: list[Any], store: AccountStore) -> list[Name]:
     """Read the roles that a command grants; 31 for one that there is not."""
     names = [read_name(row, "role", request.db) for row in rows]
     for name in names:
@@ -71,7 +71,7 @@ def _credentials(node: Node, name: Name, args: Document) -> Document:
     return stored
 
 
-async def create_user(request: Request) -> Reply:
+async def create_user(request: Request[Member]) -> Reply:
     """Make a user."""
     args, store = request.args, store_of(request)
     name = Name(request.db, request.target)
@@ -109,7 +109,7 @@ async def create_user(request: Request) -> Reply:
     return {}
 
 
-async def update_user(request: Request) -> Reply:
+async def update_user(request: Request[Member]) -> Reply:
     """Change a user; what is not named stays as it is."""
     args, store = request.args, store_of(request)
     name = Name(request.db, request.target)
@@ -156,7 +156,7 @@ def _existing(store: AccountStore, name: Name, message: str) -> Document:
     return document
 
 
-async def drop_user(request: Request) -> Reply:
+async def drop_user(request: Request[Member]) -> Reply:
     """Remove a user."""
     store, name = store_of(request), Name(request.db, request.target)
     collection = await store.ready(USERS)
@@ -166,7 +166,7 @@ async def drop_user(request: Request) -> Reply:
     return {}
 
 
-async def drop_all_users(request: Request) -> Reply:
+async def drop_all_users(request: Request[Member]) -> Reply:
     """Remove the users of a database."""
     store = store_of(request)
     collection = await store.ready(USERS)
@@ -177,7 +177,7 @@ async def drop_all_users(request: Request) -> Reply:
     return {"n": len(gone)}
 
 
-async def change_roles(request: Request) -> Reply:
+async def change_roles(request: Request[Member]) -> Reply:
     """Grant roles to a user, or take them back."""
     store, name = store_of(request), Name(request.db, request.target)
     kind = request.command.name
@@ -196,7 +196,7 @@ async def change_roles(request: Request) -> Reply:
 # -- telling of users --------------------------------------------------------------------------
 
 
-async def users_info(request: Request) -> Reply:
+async def users_info(request: Request[Member]) -> Reply:
     """Tell of users: one, several, all of a database, all."""
     args, store, target = request.args, store_of(request), request.target
     details = args.get("showPrivileges") or args.get("showAuthenticationRestrictions")
@@ -213,13 +213,13 @@ async def users_info(request: Request) -> Reply:
         found = [one for one in (store.get(USERS, name) for name in sorted(names)) if one]
     rows = [await _shown(store, document, args) for document in found]
     if "filter" in args:
-        member = member_of(request)
-        chosen = compile_filter(args["filter"], member.context())
-        rows = [row for row in rows if chosen.matches(row, member.env())]
+        member = request.node
+        chosen = compile_filter(args["filter"], member.contexts.context())
+        rows = [row for row in rows if chosen.matches(row, member.contexts.env())]
     return {"users": rows}
 
 
-def asked_for(request: Request, field: str) -> list[Name] | None:
+def asked_for(request: Request[Member], field: str) -> list[Name] | None:
     """Return the names that `usersInfo` or `rolesInfo` asks for, None for all there are."""
     target = request.target
     if type(target) is list:

@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import identity, membership, status, stepdown
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
@@ -20,15 +20,15 @@ from psdb_shardsvr.replication.transport import parts_of
 DEFAULT_STEP_DOWN_SECONDS: Final = 60
 
 
-def replica_set_of(request: Request) -> ReplicaSet:
+def replica_set_of(request: Request[Member]) -> ReplicaSet:
     """Return the member's replication side; 76 on a standalone."""
-    replica_set = member_of(request).replica_set
+    replica_set = request.node.replica_set
     if replica_set is None:
         raise MongoError(Code.NO_REPLICATION_ENABLED, "not running with --replSet")
     return replica_set
 
 
-def initiated(request: Request) -> ReplicaSet:
+def initiated(request: Request[Member]) -> ReplicaSet:
     """Return the replication side of a member that has a configuration; 94 without one."""
     replica_set = replica_set_of(request)
     if replica_set.config is None:
@@ -43,17 +43,17 @@ def initiated(request: Request) -> ReplicaSet:
 # -- between members -------------------------------------------------------------------------------
 
 
-async def raft(request: Request) -> Reply:
+async def raft(request: Request[Member]) -> Reply:
     """Take in a message of the consensus core."""
     _take(request, request.body)
     return {}
 
 
-def _take(request: Request, body: Document) -> None:
+def _take(request: Request[Member], body: Document) -> None:
     replica_set_of(request).transport.take(body)
 
 
-async def part(request: Request) -> Reply:
+async def part(request: Request[Member]) -> Reply:
     """Take in a part of a message that is too large for one frame."""
     args = request.args
     whole = parts_of(request.connection).take(
@@ -64,10 +64,10 @@ async def part(request: Request) -> Reply:
     return {}
 
 
-async def advance(request: Request) -> Reply:
+async def advance(request: Request[Member]) -> Reply:
     """Move the log to a cluster time that another member was asked for."""
     replica_set = replica_set_of(request)
-    member = member_of(request)
+    member = request.node
     if not replica_set.is_primary:
         raise MongoError(Code.NOT_WRITABLE_PRIMARY, "not primary")
     member.clock.observe(request.target)
@@ -76,7 +76,7 @@ async def advance(request: Request) -> Reply:
     return {}
 
 
-async def snapshot_piece(request: Request) -> Reply:
+async def snapshot_piece(request: Request[Member]) -> Reply:
     """Take in a piece of a snapshot."""
     args = request.args
     await replica_set_of(request).snapshots.take(
@@ -85,7 +85,7 @@ async def snapshot_piece(request: Request) -> Reply:
     return {}
 
 
-async def snapshot_end(request: Request) -> Reply:
+async def snapshot_end(request: Request[Member]) -> Reply:
     """Check and install the snapshot that has come."""
     args = request.args
     await replica_set_of(request).snapshots.end(
@@ -94,7 +94,7 @@ async def snapshot_end(request: Request) -> Reply:
     return {}
 
 
-async def heartbeat(request: Request) -> Reply:
+async def heartbeat(request: Request[Member]) -> Reply:
     """Tell another member how this one is, and hear how that one is."""
     replica_set = replica_set_of(request)
     await identity.heed(replica_set, request.body)
@@ -109,14 +109,14 @@ async def heartbeat(request: Request) -> Reply:
 # -- replSet… --------------------------------------------------------------------------------------
 
 
-async def initiate(request: Request) -> Reply:
+async def initiate(request: Request[Member]) -> Reply:
     """Found the replica set."""
     document = request.target if type(request.target) is dict else None
     await membership.initiate(replica_set_of(request), document)
     return {}
 
 
-async def get_config(request: Request) -> Reply:
+async def get_config(request: Request[Member]) -> Reply:
     """Return the configuration in effect."""
     config = initiated(request).config
     assert config is not None
@@ -126,7 +126,7 @@ async def get_config(request: Request) -> Reply:
     return reply
 
 
-async def reconfigure(request: Request) -> Reply:
+async def reconfigure(request: Request[Member]) -> Reply:
     """Change the configuration."""
     replica_set = initiated(request)
     if request.args.get("force"):
@@ -141,7 +141,7 @@ async def reconfigure(request: Request) -> Reply:
     return {}
 
 
-async def get_status(request: Request) -> Reply:
+async def get_status(request: Request[Member]) -> Reply:
     """Describe the set as this member sees it."""
     replica_set = initiated(request)
     if replica_set.state == REMOVED:
@@ -152,7 +152,7 @@ async def get_status(request: Request) -> Reply:
     return status.status(replica_set)
 
 
-async def step_down(request: Request) -> Reply:
+async def step_down(request: Request[Member]) -> Reply:
     """Hand leadership over and stay a secondary for some time."""
     replica_set = initiated(request)
     seconds = _seconds(request.target, "replSetStepDown", DEFAULT_STEP_DOWN_SECONDS)
@@ -166,7 +166,7 @@ async def step_down(request: Request) -> Reply:
     return {}
 
 
-async def freeze(request: Request) -> Reply:
+async def freeze(request: Request[Member]) -> Reply:
     """Keep this member from standing for election for some time."""
     replica_set = initiated(request)
     seconds = _seconds(request.target, "replSetFreeze", 0)
@@ -195,10 +195,10 @@ def _seconds(value: Any, name: str, default: int) -> int:
     return seconds
 
 
-async def resize_oplog(request: Request) -> Reply:
+async def resize_oplog(request: Request[Member]) -> Reply:
     """Change how much of the log is kept."""
     replica_set_of(request)
-    member = member_of(request)
+    member = request.node
     size = request.args.get("size")
     hours = request.args.get("minRetentionHours")
     if size is not None and size < 990:
@@ -213,7 +213,7 @@ async def resize_oplog(request: Request) -> Reply:
 
 
 def _refusal(name: str, why: str) -> Any:
-    async def refuse(request: Request) -> Reply:
+    async def refuse(request: Request[Member]) -> Reply:
         replica_set_of(request)
         raise MongoError(Code.NOT_IMPLEMENTED, f"{name} is not supported by PSDB: {why}")
 

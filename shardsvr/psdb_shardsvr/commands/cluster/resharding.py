@@ -11,8 +11,8 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Handler, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.commands.cluster.sharding import internal
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.donor import session_parts
 from psdb_shardsvr.migration.recipient import note_session
 from psdb_shardsvr.resharding import donor, recipient
@@ -23,17 +23,17 @@ _SLICE: Final = 1000
 _KEYS_BYTES_MAX: Final = 4 * 2**20
 
 
-def _collection(request: Request) -> Collection:
+def _collection(request: Request[Member]) -> Collection:
     args = request.args
-    found = member_of(request).engine.catalog.by_uuid.get(bytes(args["uuid"]))
+    found = request.node.engine.catalog.by_uuid.get(bytes(args["uuid"]))
     if found is None or found.ns != args["ns"]:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"{args['ns']} was dropped or renamed meanwhile")
     return found
 
 
-async def sample_keys(request: Request) -> Reply:
+async def sample_keys(request: Request[Member]) -> Reply:
     """Return the values of a key in a share of the next documents, and where these have ended."""
-    member, args, collection = member_of(request), request.args, _collection(request)
+    member, args, collection = request.node, request.args, _collection(request)
     pattern, own = KeyPattern(args["key"]), member.sharding.ownership(collection.ns)
     values: list[Document] = []
     size = 0
@@ -49,19 +49,19 @@ async def sample_keys(request: Request) -> Reply:
     return {"values": values, "after": None}
 
 
-async def read(request: Request) -> Reply:
+async def read(request: Request[Member]) -> Reply:
     """Return the next documents for a collection's new owners."""
-    args, engine = request.args, member_of(request).engine
+    args, engine = request.args, request.node.engine
     return await donor.read(engine, _collection(request), args["plan"], args.get("position"))
 
 
-async def give_sessions(request: Request) -> Reply:
+async def give_sessions(request: Request[Member]) -> Reply:
     """Tell other shards what sessions have done: a write that is retried there was done here."""
-    member = member_of(request)
+    member = request.node
     parts = list(await session_parts(member))
     for host in request.args["toHosts"]:
         for rows in parts:
-            await member.sharding.hand_over(host, {"_shardsvrTakeSessions": 1, "sessions": rows})
+            await member.peers.hand_over(host, {"_shardsvrTakeSessions": 1, "sessions": rows})
     return {}
 
 
@@ -71,10 +71,10 @@ async def _take_sessions(state: ShardingState, args: Document) -> None:
 
 
 def _step(step: Callable[[ShardingState, Document], Coroutine[Any, Any, None]]) -> Handler:
-    async def run(request: Request) -> Reply:
+    async def run(request: Request[Member]) -> Reply:
         # Carried through: who sends it again must not find it half done.
-        member = member_of(request)
-        await member.catalog(step(member.sharding, request.args))
+        member = request.node
+        await member.catalog.change(step(member.sharding, request.args))
         return {}
 
     return run

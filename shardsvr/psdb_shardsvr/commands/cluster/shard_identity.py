@@ -7,29 +7,28 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import collection_for_write, member_of
-from psdb_shardsvr.catalog.compatibility import COLLECTION
 from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.change_streams.feed import READ_ENTRIES
+from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
-from psdb_shardsvr.sharding.config_servers import IDENTITY
 from psdb_world.hybrid_clock import number_of
 
 
-async def set_identity(request: Request) -> Reply:
+async def set_identity(request: Request[Member]) -> Reply:
     """Note which shard of which cluster this member belongs to; a second name is refused."""
-    member = member_of(request)
+    member = request.node
     name, config = request.args["shardName"], request.args.get("configsvrConnectionString")
-    if member.shard_name is not None and member.shard_name != name:
+    if member.identity.shard_name is not None and member.identity.shard_name != name:
         raise MongoError(
             Code.INCONSISTENT_SHARD_IDENTITY,
-            f"this server is shard {member.shard_name} already and cannot become {name}",
+            f"this server is shard {member.identity.shard_name} already and cannot become {name}",
         )
-    if member.shard_name == name and member.config_host == config:
+    if member.identity.shard_name == name and member.identity.config_host == config:
         return {}
-    collection = await collection_for_write(member, "admin", COLLECTION)
-    document: Document = {"_id": IDENTITY, "shardName": name}
+    collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
+    document: Document = {"_id": SHARD_IDENTITY, "shardName": name}
     if config is not None:
         document["configsvrConnectionString"] = config
     with member.engine.unit() as unit:
@@ -38,29 +37,29 @@ async def set_identity(request: Request) -> Reply:
     return {}
 
 
-async def may_leave(request: Request) -> Reply:
+async def may_leave(request: Request[Member]) -> Reply:
     """Tell whether no migration or change of the catalog is still to be brought to an end."""
-    state = member_of(request).sharding
+    state = request.node.sharding
     busy = state.donating is not None or state.incoming or state.records.all(documents.COORDINATORS)
     filled = any(one.name.startswith(PREFIX) for one in state.member.engine.catalog.all())
     return {"mayLeave": not busy and not filled}
 
 
-async def clear_identity(request: Request) -> Reply:
+async def clear_identity(request: Request[Member]) -> Reply:
     """Forget the cluster this member was a shard of, with its parts of sharded collections.
 
     All ranges have moved away: what is left of them is to be deleted.
     """
-    member = member_of(request)
+    member = request.node
     for row in member.sharding.records.all(documents.COLLECTIONS):
         db, _, name = row["_id"].partition(".")
         part = member.engine.collection(db, name)
         own = member.sharding.ownership(row["_id"])
         if part is not None and own is not None and not own.ranges:
-            await member.catalog(member.engine.drop_collection(part, "migration"))
-    collection = await collection_for_write(member, "admin", COLLECTION)
+            await member.catalog.change(member.engine.drop_collection(part, "migration"))
+    collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
     with member.engine.unit() as unit:
-        unit.remove(collection, IDENTITY)
+        unit.remove(collection, SHARD_IDENTITY)
         for name in documents.ALL:
             owned = member.engine.collection("config", name)
             if owned is not None:
@@ -70,12 +69,12 @@ async def clear_identity(request: Request) -> Reply:
     return {}
 
 
-async def last_event(request: Request) -> Reply:
+async def last_event(request: Request[Member]) -> Reply:
     """Return the token of the latest event that change streams have from here.
 
     Where the log has none any more, that of a time before which there may have been some.
     """
-    engine = member_of(request).engine
+    engine = request.node.engine
     first = engine.journal.first_index
     at = engine.commit_index
     time = engine.versions.committed_time

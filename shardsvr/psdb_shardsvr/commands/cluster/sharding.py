@@ -16,7 +16,8 @@ from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import dropped, member_of, not_on_view
+from psdb_shardsvr.catalog.collections import dropped, not_on_view
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration import (
     cloning,
     database_donor,
@@ -32,9 +33,9 @@ from psdb_shardsvr.writes.writer import writer_of
 from psdb_store.records.collection import Collection
 
 
-async def move_range(request: Request) -> Reply:
+async def move_range(request: Request[Member]) -> Reply:
     """Move a range to another shard; one that is under way already is joined."""
-    state, args = member_of(request).sharding, request.args
+    state, args = request.node.sharding, request.args
     document: Document = {
         "_id": args["id"],
         "ns": args["ns"],
@@ -66,48 +67,50 @@ def _busy() -> MongoError:
     )
 
 
-async def receive_start(request: Request) -> Reply:
+async def receive_start(request: Request[Member]) -> Reply:
     """Begin to take a range from another shard."""
-    await recipient.start(member_of(request).sharding, request.args)
+    await recipient.start(request.node.sharding, request.args)
     return {}
 
 
-async def receive_batch(request: Request) -> Reply:
+async def receive_batch(request: Request[Member]) -> Reply:
     """Take documents of a range."""
-    await recipient.take(member_of(request).sharding, request.args)
+    await recipient.take(request.node.sharding, request.args)
     return {}
 
 
-async def receive_end(request: Request) -> Reply:
+async def receive_end(request: Request[Member]) -> Reply:
     """Learn how a migration to here ended."""
-    await recipient.end(member_of(request).sharding, request.args)
+    await recipient.end(request.node.sharding, request.args)
     return {}
 
 
-async def block(request: Request) -> Reply:
+async def block(request: Request[Member]) -> Reply:
     """Close the section of a collection or database for a change of the catalog."""
     args = request.args
-    await participant_block.close(member_of(request).sharding, args["id"], args["ns"])
+    await participant_block.close(request.node.sharding, args["id"], args["ns"])
     return {}
 
 
-async def unblock(request: Request) -> Reply:
+async def unblock(request: Request[Member]) -> Reply:
     """Take over the outcome of a change of the catalog, and open the section."""
-    args, member = request.args, member_of(request)
-    await member.catalog(participant_block.open_again(member.sharding, args["id"], args["ns"]))
+    args, member = request.args, request.node
+    await member.catalog.change(
+        participant_block.open_again(member.sharding, args["id"], args["ns"])
+    )
     return {}
 
 
-async def clone_database(request: Request) -> Reply:
+async def clone_database(request: Request[Member]) -> Reply:
     """Copy the collections of a database that are not sharded to its new primary shard."""
     args = request.args
-    await database_donor.clone_database(member_of(request).sharding, request.op, args)
+    await database_donor.clone_database(request.node.sharding, request.op, args)
     return {}
 
 
-async def arrive(request: Request) -> Reply:
+async def arrive(request: Request[Member]) -> Reply:
     """Get ready for a database that moves here, or be done with it."""
-    state, args = member_of(request).sharding, request.args
+    state, args = request.node.sharding, request.args
     if args["step"] == "begin":
         await database_recipient.expect_database(state, args)
     elif args["step"] == "end":
@@ -117,23 +120,23 @@ async def arrive(request: Request) -> Reply:
     return {}
 
 
-async def take_copies(request: Request) -> Reply:
+async def take_copies(request: Request[Member]) -> Reply:
     """Take documents of a collection that moves here as a whole."""
-    await database_recipient.take(member_of(request).sharding, request.args)
+    await database_recipient.take(request.node.sharding, request.args)
     return {}
 
 
-async def refresh(request: Request) -> Reply:
+async def refresh(request: Request[Member]) -> Reply:
     """Take over from the config server what is owned here of a collection."""
-    state = member_of(request).sharding
+    state = request.node.sharding
     for ns in request.args["namespaces"]:
         await state.refresh(ns)
     return {}
 
 
-async def make_part(request: Request) -> Reply:
+async def make_part(request: Request[Member]) -> Reply:
     """Make a part of a sharded collection here."""
-    args, state = request.args, member_of(request).sharding
+    args, state = request.args, request.node.sharding
     if "id" in args:
         await database_recipient.make_copy(state, args)
     else:
@@ -143,9 +146,9 @@ async def make_part(request: Request) -> Reply:
     return {}
 
 
-async def drop_part(request: Request) -> Reply:
+async def drop_part(request: Request[Member]) -> Reply:
     """Drop a part of a collection, and what was owned of it."""
-    member, ns = member_of(request), request.args["ns"]
+    member, ns = request.node, request.args["ns"]
     db, name = split_namespace(ns)
     state = member.sharding
     collection = member.engine.collection(db, name)
@@ -153,7 +156,7 @@ async def drop_part(request: Request) -> Reply:
     if collection is not None and (uuid is None or bytes(collection.uuid) == bytes(uuid)):
         # Of all parts' drops change streams show one, that on the primary shard.
         by = "" if await state.is_primary_shard(db) else "migration"
-        await member.catalog(member.engine.drop_collection(collection, by))
+        await member.catalog.change(member.engine.drop_collection(collection, by))
         await member.cursors.fail(ns, dropped(collection))
     await state.records.write(
         remove=[
@@ -166,16 +169,16 @@ async def drop_part(request: Request) -> Reply:
     return {}
 
 
-async def drop_database_part(request: Request) -> Reply:
+async def drop_database_part(request: Request[Member]) -> Reply:
     """Drop what is here of a database, and its version, while its drop is going on."""
-    member, db = member_of(request), request.args["database"]
+    member, db = request.node, request.args["database"]
     state, found = member.sharding, member.engine.collections(db)
-    reply = await state.config.command(
+    reply = await state.member.peers.config.command(
         "admin",
         {
             "_configsvrGetOwnership": 1,
             "ns": db,
-            "shard": member.shard_name,
+            "shard": member.identity.shard_name,
             "id": request.args["id"],
         },
     )
@@ -187,7 +190,7 @@ async def drop_database_part(request: Request) -> Reply:
     section.busy += 1
     try:
         by = "" if await state.is_primary_shard(db) else "migration"
-        await member.catalog(member.engine.drop_database(db, found, by))
+        await member.catalog.change(member.engine.drop_database(db, found, by))
         for collection in found:
             await member.cursors.fail(collection.ns, dropped(collection))
         member.profiler.forget(db)
@@ -197,19 +200,19 @@ async def drop_database_part(request: Request) -> Reply:
     return {}
 
 
-async def pass_time(request: Request) -> Reply:
+async def pass_time(request: Request[Member]) -> Reply:
     """See that the log's end is behind a time, for change streams that wait for this shard."""
-    engine, time = member_of(request).engine, request.args["time"]
+    engine, time = request.node.engine, request.args["time"]
     engine.clock.observe(time)
     if engine.state.last_time <= time:
         engine.writer.append_noop()
     return {}
 
 
-async def describe_part(request: Request) -> Reply:
+async def describe_part(request: Request[Member]) -> Reply:
     """Tell of a collection what sharding it needs: options, indexes, size."""
     if request.args.get("settled"):  # changes of the catalog that have begun are waited for
-        async with member_of(request).engine.catalog_lock:
+        async with request.node.engine.catalog_lock:
             pass
     collection = _collection(request, required=False)
     if collection is None:
@@ -229,9 +232,9 @@ async def describe_part(request: Request) -> Reply:
     }
 
 
-def _collection(request: Request, *, required: bool = True) -> Collection | None:
+def _collection(request: Request[Member], *, required: bool = True) -> Collection | None:
     db, name = split_namespace(request.args["ns"])
-    collection = member_of(request).engine.collection(db, name)
+    collection = request.node.collections.latest(request.op, db, name)
     if collection is None and required:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Collection [{request.args['ns']}] not found.")
     return collection
@@ -242,7 +245,7 @@ def _range(args: Document) -> tuple[KeyPattern, bytes, bytes]:
     return pattern, pattern.bound_key(args["min"]), pattern.bound_key(args["max"])
 
 
-async def range_size(request: Request) -> Reply:
+async def range_size(request: Request[Member]) -> Reply:
     """Return bytes and number of the documents of a range."""
     collection = _collection(request, required=False)
     if collection is None:
@@ -253,7 +256,7 @@ async def range_size(request: Request) -> Reply:
     return {"size": Int64(size), "count": Int64(count)}
 
 
-async def auto_split(request: Request) -> Reply:
+async def auto_split(request: Request[Member]) -> Reply:
     """Return bounds that cut a range into parts of at most so many bytes."""
     collection = _collection(request, required=False)
     if collection is None:
@@ -271,7 +274,7 @@ async def auto_split(request: Request) -> Reply:
     }
 
 
-async def median(request: Request) -> Reply:
+async def median(request: Request[Member]) -> Reply:
     """Return the bound in the middle of a range's documents, None when it cannot be cut."""
     collection = _collection(request)
     assert collection is not None
@@ -291,11 +294,11 @@ async def median(request: Request) -> Reply:
     return {"median": found[0] if found else None}
 
 
-async def split_vector(request: Request) -> Reply:
+async def split_vector(request: Request[Member]) -> Reply:
     """`splitVector`: propose bounds for chunks of a collection."""
     args = request.args
     db, name = split_namespace(str(request.target))
-    collection = member_of(request).engine.collection(db, name)
+    collection = request.node.collections.latest(request.op, db, name)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, "ns not found")
     pattern = KeyPattern(args["keyPattern"])
@@ -322,30 +325,30 @@ async def split_vector(request: Request) -> Reply:
     return {"splitKeys": points}
 
 
-async def wait_for_deletions(request: Request, ns: str) -> None:
+async def wait_for_deletions(request: Request[Member], ns: str) -> None:
     """Wait until no document that is not owned is left of a collection."""
-    state = member_of(request).sharding
+    state = request.node.sharding
     while any(not task.get("pending") for task in state.tasks(ns)):
         state.wake.set()
         await asyncio.sleep(0.05)
         request.op.check()
 
 
-async def cleanup_orphaned(request: Request) -> Reply:
+async def cleanup_orphaned(request: Request[Member]) -> Reply:
     """Wait until the range deletions of a collection are done."""
     split_namespace(str(request.target))
     await wait_for_deletions(request, str(request.target))
     return {}
 
 
-async def get_shard_version(request: Request) -> Reply:
+async def get_shard_version(request: Request[Member]) -> Reply:
     """Tell what this shard knows of a collection's version."""
     ns = str(request.target)
     split_namespace(ns)
-    own = member_of(request).sharding.ownership(ns)
+    own = request.node.sharding.ownership(ns)
     placed = Timestamp(0, 0) if own is None else own.version.placed
     return {
-        "configServer": member_of(request).config_host or "",
+        "configServer": request.node.identity.config_host or "",
         "inShardedMode": own is not None,
         "mine": Timestamp(0, 0),
         "global": placed,
@@ -353,25 +356,25 @@ async def get_shard_version(request: Request) -> Reply:
     }
 
 
-async def sharding_state(request: Request) -> Reply:
+async def sharding_state(request: Request[Member]) -> Reply:
     """Tell whether this member is a shard, and of what."""
-    member = member_of(request)
-    if member.shard_name is None:
+    member = request.node
+    if member.identity.shard_name is None:
         return {"enabled": False}
     versions: Document = {}
     for row in member.sharding.records.all(names.COLLECTIONS):
         versions[row["_id"]] = {"placementVersion": row["version"], "timestamp": row["timestamp"]}
     return {
         "enabled": True,
-        "configServer": member.config_host or "",
-        "shardName": member.shard_name,
+        "configServer": member.identity.config_host or "",
+        "shardName": member.identity.shard_name,
         "versions": versions,
     }
 
 
-async def orphans(request: Request) -> Reply:
+async def orphans(request: Request[Member]) -> Reply:
     """Count, per collection, documents owned and not, with their bytes."""
-    member = member_of(request)
+    member = request.node
     rows: list[Document] = []
     for row in member.sharding.records.all(names.COLLECTIONS):
         db, name = split_namespace(row["_id"])
@@ -402,7 +405,7 @@ async def orphans(request: Request) -> Reply:
     return {"collections": rows}
 
 
-async def find_for_write(request: Request) -> Reply:
+async def find_for_write(request: Request[Member]) -> Reply:
     """Find the one document that a write without the shard key is to hit, here.
 
     Of a statement that was executed here already the session's record is told instead.
@@ -410,7 +413,7 @@ async def find_for_write(request: Request) -> Reply:
     args, name = request.args, str(request.target)
     routed = request.message.routed or request.generic.routed
     if routed is not None and routed.attempt is not None:
-        member_of(request).sharding.attempts.begin(routed.attempt)
+        request.node.sharding.attempts.begin(routed.attempt)
     if writer_of(request).result(0) is not None:
         return {"executed": True}
     selection = selections.compile_selection(
@@ -422,7 +425,7 @@ async def find_for_write(request: Request) -> Reply:
         sort=args.get("sort"),
         let=args.get("let"),
     )
-    collection = member_of(request).collection(request.op, request.db, name)
+    collection = request.node.collections.get(request.op, request.db, name)
     if collection is None:
         return {}
     if collection.is_view:

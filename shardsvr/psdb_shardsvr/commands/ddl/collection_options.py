@@ -12,9 +12,10 @@ from psdb_query.filters.plain import compile_plain
 from psdb_server.arguments.time_series import time_series_options
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.capped import capped_options, resized_options
-from psdb_shardsvr.catalog.collections import full_collation, member_of
+from psdb_shardsvr.catalog.collections import full_collation
 from psdb_shardsvr.catalog.engine_options import check_engine_options
 from psdb_shardsvr.catalog.timeseries import coarser, expiry
+from psdb_shardsvr.member import Member
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
 
@@ -51,7 +52,7 @@ _KEPT: Final = (
 )
 
 
-def checked_options(request: Request) -> Document:
+def checked_options(request: Request[Member]) -> Document:
     """Return what the catalog keeps of the options of `create`.
 
     Raises:
@@ -85,7 +86,7 @@ def checked_options(request: Request) -> Document:
             raise MongoError(
                 40414, "BSON field 'create.collation.locale' is missing but a required field"
             )
-        options["collation"] = full_collation(member_of(request), args["collation"])
+        options["collation"] = full_collation(request.node.contexts, args["collation"])
     options = _meaningful(options)
     if "idIndex" in args:
         check_id_index(args["idIndex"], options.get("collation"))
@@ -112,8 +113,8 @@ def checked_options(request: Request) -> Document:
     return options
 
 
-def _now_ms(request: Request) -> int:
-    return member_of(request).world.clock.now_ms()
+def _now_ms(request: Request[Member]) -> int:
+    return request.node.world.clock.now_ms()
 
 
 def notes(args: Document) -> Document:
@@ -202,7 +203,7 @@ def _check_engines(args: Document) -> None:
         check_engine_options(engines.get("storageEngine", {}))
 
 
-def check_validator(request: Request) -> None:
+def check_validator(request: Request[Member]) -> None:
     """Check the validator of `create` or `collMod`."""
     args = request.args
     if not args.get("validator"):
@@ -219,9 +220,9 @@ def check_validator(request: Request) -> None:
             f"Document validators not allowed on system collection {request.db}.{request.target}",
         )
     # With scripts first, so that `$where` is refused for where it stands and not for itself.
-    compile_plain(args["validator"], member_of(request).context(scripts=True))
+    compile_plain(args["validator"], request.node.contexts.context(scripts=True))
     try:
-        compile_filter(args["validator"], member_of(request).context())
+        compile_filter(args["validator"], request.node.contexts.context())
     except MongoError as error:
         if error.code == 31264:
             raise MongoError(4660800, "$function cannot be used inside a validator.") from None
@@ -275,7 +276,7 @@ def clustered_index(args: Document) -> Document:
     return {"v": 2, "key": {"_id": 1}, "name": spec.get("name", "_id_"), "unique": True}
 
 
-def images_wanted(request: Request) -> bool:
+def images_wanted(request: Request[Member]) -> bool:
     """Return whether `changeStreamPreAndPostImages` is switched on."""
     wanted: bool = request.args.get("changeStreamPreAndPostImages", {}).get("enabled", False)
     if wanted and request.db in _INTERNAL:
@@ -308,7 +309,7 @@ _NOT_CHANGED_ON_TIME_SERIES: Final = (
 )
 
 
-def check_change(request: Request, collection: Collection) -> None:
+def check_change(request: Request[Member], collection: Collection) -> None:
     """Raise for options of `collMod` that the kind of the collection has not."""
     args = request.args
     if args.get("viewOn") == "":
@@ -349,7 +350,7 @@ ASKED: Final = (
 """The fields of `collMod` that are about the collection, in the order of MongoDB's oplog."""
 
 
-def changed_options(request: Request, collection: Collection) -> Document:
+def changed_options(request: Request[Member], collection: Collection) -> Document:
     """Return a collection's whole options after a `collMod`; the same when nothing changes."""
     args = request.args
     options = dict(resized_options(collection.options, args) or collection.options)

@@ -21,16 +21,7 @@ from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.catalog import timeseries
-from psdb_shardsvr.catalog.collections import (
-    VIEW_DEPTH_MAX,
-    check_database_case,
-    check_uuid,
-    create_collection,
-    dropped,
-    find_collection,
-    member_of,
-    name_of,
-)
+from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, dropped
 from psdb_shardsvr.catalog.option_fields import COLL_MOD, CREATE
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import (
@@ -43,30 +34,31 @@ from psdb_shardsvr.commands.ddl.collection_options import (
     same_options,
 )
 from psdb_shardsvr.commands.ddl.index_options import modify_index
-from psdb_shardsvr.maintenance.profiler import PROFILE
+from psdb_shardsvr.commands.targets import find_collection, name_of
+from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
 
-async def create(request: Request) -> Reply:
+async def create(request: Request[Member]) -> Reply:
     """Create a collection, a view or a time-series collection."""
-    member, name = member_of(request), name_of(request)
+    member, name = request.node, name_of(request)
     check_new_collection_name(request.db, name)
     options = checked_options(request)
     if request.op.snapshot is not None:
         return in_transactions.create(request, options)
     if "viewOn" in options:
         options.setdefault("pipeline", [])
-        if member.engine.collection(request.db, name) is None:
+        if member.collections.latest(request.op, request.db, name) is None:
             _check_view(request, options)
     while True:
-        existing = member.engine.collection(request.db, name)
+        existing = member.collections.latest(request.op, request.db, name)
         if existing is not None:
             if same_options(existing.options, options):
                 return notes(request.args)
             raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {existing.ns} already exists.")
-        check_database_case(member, request.db)
+        member.catalog.check_database_case(request.db)
         try:
-            await create_collection(member, request.db, name, options)
+            await member.collections.create(request.op, request.db, name, options)
         except MongoError as error:
             if error.code != Code.NAMESPACE_EXISTS:
                 raise
@@ -74,7 +66,7 @@ async def create(request: Request) -> Reply:
             return notes(request.args)
 
 
-def _check_view(request: Request, options: Document) -> None:
+def _check_view(request: Request[Member], options: Document) -> None:
     """Check a view's pipeline by compiling it, and refuse cycles."""
     from psdb_query.pipeline_compiler import compile_pipeline
 
@@ -82,10 +74,10 @@ def _check_view(request: Request, options: Document) -> None:
         raise MongoError(Code.BAD_VALUE, "'viewOn' cannot be empty")
     check_new_namespace(request.db, options["viewOn"])
     pipeline = options.setdefault("pipeline", [])
-    member = member_of(request)
+    member = request.node
     compile_pipeline(
         pipeline,
-        member.context(scripts=True),
+        member.contexts.context(scripts=True),
         database=request.db,
         collection=options["viewOn"],
         place="view",
@@ -102,14 +94,14 @@ def _check_view(request: Request, options: Document) -> None:
         target = member.engine.collection(request.db, target.options["viewOn"])
 
 
-def _check_reads(request: Request, options: Document, depth: int) -> None:
+def _check_reads(request: Request[Member], options: Document, depth: int) -> None:
     """Raise 5 for a view that reads itself, through whatever others, and 165 for too many."""
     if depth > VIEW_DEPTH_MAX:
         raise MongoError(
             Code.VIEW_DEPTH_LIMIT_EXCEEDED,
             f"View depth limit exceeded; maximum depth is {VIEW_DEPTH_MAX}",
         )
-    engine, own = member_of(request).engine, (request.db, name_of(request))
+    engine, own = request.node.engine, (request.db, name_of(request))
     read = [(request.db, options["viewOn"]), *foreign_names(options["pipeline"], request.db)]
     for db, name in dict.fromkeys(read):
         if (db, name) == own:
@@ -126,9 +118,9 @@ def _collation(options: Document) -> Document | None:
     return None if found is None or found.get("locale") == "simple" else found
 
 
-async def drop(request: Request) -> Reply:
+async def drop(request: Request[Member]) -> Reply:
     """Drop a collection or view; one that is not there is no error."""
-    member = member_of(request)
+    member = request.node
     collection = find_collection(request)
     if collection is None:
         return {}
@@ -140,7 +132,7 @@ async def drop(request: Request) -> Reply:
     if not collection.is_view:
         reply["nIndexesWas"] = len(collection.indexes)
     try:
-        await member.catalog(member.engine.drop_collection(collection), request.op)
+        await member.catalog.change(member.engine.drop_collection(collection), request.op)
     except MongoError as error:
         if error.code == Code.NAMESPACE_NOT_FOUND:
             return {}  # others have dropped or renamed it meanwhile
@@ -149,7 +141,7 @@ async def drop(request: Request) -> Reply:
     return reply
 
 
-async def drop_database(request: Request) -> Reply:
+async def drop_database(request: Request[Member]) -> Reply:
     """Drop a database with all its collections."""
     if request.target != 1:
         raise MongoError(5255100, "Have to pass 1 as 'drop' parameter")
@@ -157,10 +149,10 @@ async def drop_database(request: Request) -> Reply:
         raise MongoError(
             Code.ILLEGAL_OPERATION, f"Dropping the '{request.db}' database is prohibited."
         )
-    member = member_of(request)
+    member = request.node
     if request.db in member.engine.databases():
-        collections = member.engine.collections(request.db)
-        await member.catalog(member.engine.drop_database(request.db), request.op)
+        collections = member.collections.of_database(request.op, request.db)
+        await member.catalog.change(member.engine.drop_database(request.db), request.op)
         for collection in collections:
             await member.cursors.fail(collection.ns, dropped(collection))
         member.profiler.forget(request.db)
@@ -189,21 +181,23 @@ def _split(ns: str, which: str) -> tuple[str, str]:
     return db, name
 
 
-async def rename_collection(request: Request) -> Reply:
+async def rename_collection(request: Request[Member]) -> Reply:
     """Rename a collection, also into another database."""
-    member = member_of(request)
+    member = request.node
     source_db, source_name = _split(request.target, "source")
     to_db, to_name = _split(request.args["to"], "target")
     check_new_collection_name(to_db, to_name)
     await member.sharding.versions.admit_renaming(request, request.target, request.args["to"])
-    if member.engine.collection(source_db, source_name) is None:
+    if member.collections.latest(request.op, source_db, source_name) is None:
         check_database_name(source_db)  # one that is there may have any name
-    check_uuid(request, source_db, source_name)
+    request.node.collections.check_uuid(
+        request.op, source_db, source_name, request.args.get("collectionUUID")
+    )
     drop_target = request.args.get("dropTarget", False)
     if type(drop_target) is not bool:
-        check_uuid(request, to_db, to_name, drop_target)
+        request.node.collections.check_uuid(request.op, to_db, to_name, drop_target)
         drop_target = True
-    collection = member.engine.collection(source_db, source_name)
+    collection = member.collections.latest(request.op, source_db, source_name)
     if collection is None:
         raise MongoError(
             Code.NAMESPACE_NOT_FOUND, f"Source collection {source_db}.{source_name} does not exist"
@@ -215,15 +209,15 @@ async def rename_collection(request: Request) -> Reply:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {collection.ns}")
     if (source_db, source_name) == (to_db, to_name):
         raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
-    target = member.engine.collection(to_db, to_name)
+    target = member.collections.latest(request.op, to_db, to_name)
     in_the_way = target is not None and (
         target.is_view or (target.is_timeseries and not by_out) or not drop_target
     )
     if in_the_way:
         raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
-    check_database_case(member, to_db)
+    member.catalog.check_database_case(to_db)
     change = member.engine.rename_collection(collection, to_db, to_name, drop_target=drop_target)
-    await member.catalog(change, request.op)
+    await member.catalog.change(change, request.op)
     source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
     await member.cursors.fail(
         source,
@@ -237,9 +231,9 @@ async def rename_collection(request: Request) -> Reply:
     return {}
 
 
-async def coll_mod(request: Request) -> Reply:
+async def coll_mod(request: Request[Member]) -> Reply:
     """Change a collection's options, a view's definition or an index's options."""
-    args, member = request.args, member_of(request)
+    args, member = request.args, request.node
     if (request.db, request.target) == ("local", "oplog.rs") and (
         "cappedSize" in args or "cappedMax" in args
     ):
@@ -268,7 +262,7 @@ async def coll_mod(request: Request) -> Reply:
         if "viewOn" in options:
             _check_view(request, options)
         changed = member.engine.set_options(collection, options, asked)
-        if await member.catalog(changed, request.op):
+        if await member.catalog.change(changed, request.op):
             return reply
 
 
@@ -288,13 +282,13 @@ def describe_collection(collection: Collection, *, name_only: bool) -> Document:
     return row
 
 
-async def list_collections(request: Request) -> Reply:
+async def list_collections(request: Request[Member]) -> Reply:
     """List a database's collections, filtered."""
-    args, member = request.args, member_of(request)
-    chosen = compile_plain(args.get("filter", {}), member.context())
-    env = member.env()
+    args, member = request.args, request.node
+    chosen = compile_plain(args.get("filter", {}), member.contexts.context())
+    env = member.contexts.env()
     env.pop("CLUSTER_TIME", None)  # as in MongoDB
-    found = member.engine.collections(request.db)
+    found = member.collections.of_database(request.op, request.db)
     name_only = bool(args.get("nameOnly"))
     rows = [
         describe_collection(collection, name_only=name_only)
@@ -316,7 +310,7 @@ async def list_collections(request: Request) -> Reply:
     return await cursor_reply(request, f"{request.db}.$cmd.listCollections", rows)
 
 
-async def cursor_reply(request: Request, ns: str, rows: list[Document]) -> RawReply:
+async def cursor_reply(request: Request[Member], ns: str, rows: list[Document]) -> RawReply:
     """Answer with a cursor over rows that are known already."""
     size = batch_size_of(request.args.get("cursor", {}))
     raws = [bson_codec.encode(row) for row in rows]
@@ -335,18 +329,18 @@ async def _once(raws: list[bytes]) -> Any:
         yield raws
 
 
-async def list_databases(request: Request) -> Reply:
+async def list_databases(request: Request[Member]) -> Reply:
     """List databases with sizes."""
-    args, member = request.args, member_of(request)
-    chosen = compile_plain(args.get("filter", {}), member.context())
-    env = member.env()
+    args, member = request.args, request.node
+    chosen = compile_plain(args.get("filter", {}), member.contexts.context())
+    env = member.contexts.env()
     env.pop("CLUSTER_TIME", None)  # as in MongoDB
     rows: list[Document] = []
     names = set(member.engine.databases())
     if member.replica_set is not None:
         names.add("local")  # with the oplog, which is made when somebody reads it
     for name in sorted(names):
-        collections = member.engine.collections(name)
+        collections = member.collections.of_database(request.op, name)
         size = sum(collection.storage_size_bytes for collection in collections)
         empty = name != "local" and not any(collection.count for collection in collections)
         row: Document = {"name": name}

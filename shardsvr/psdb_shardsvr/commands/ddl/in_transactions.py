@@ -6,13 +6,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.sessions.transactions import not_supported
-from psdb_shardsvr.catalog.collections import (
-    check_database_case,
-    find_collection,
-    made_inside,
-    member_of,
-    name_of,
-)
+from psdb_shardsvr.catalog.collections import made_inside
+from psdb_shardsvr.commands.targets import find_collection, name_of
+from psdb_shardsvr.member import Member
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
@@ -20,7 +16,7 @@ from psdb_store.transactions.transaction import Transaction
 _KINDS = {"timeseries": "time-series collection", "viewOn": "view"}
 
 
-def create(request: Request, options: Document) -> Document:
+def create(request: Request[Member], options: Document) -> Document:
     """Make a collection, which others see after the commit."""
     for name, kind in _KINDS.items():
         if name in options:
@@ -28,14 +24,14 @@ def create(request: Request, options: Document) -> Document:
     known = find_collection(request)
     if known is not None:
         raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {known.ns} already exists.")
-    check_database_case(member_of(request), request.db)
+    request.node.catalog.check_database_case(request.db)
     transaction: Transaction | None = request.op.snapshot
     assert transaction is not None
     transaction.make(request.db, name_of(request), options)
     return {}
 
 
-def create_indexes(request: Request, specs: list[Document]) -> Document:
+def create_indexes(request: Request[Member], specs: list[Document]) -> Document:
     """Make indexes of a collection that the transaction has made, and not filled yet."""
     transaction: Transaction | None = request.op.snapshot
     assert transaction is not None

@@ -17,8 +17,8 @@ from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.catalog.timeseries import EXPIRY_SECONDS_MAX, check_seconds
+from psdb_shardsvr.member import Member
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.specifications import is_true
 from psdb_store.records.collection import Collection
@@ -27,7 +27,9 @@ _CHANGES: Final = ("expireAfterSeconds", "hidden", "prepareUnique", "unique", "f
 _VIOLATION_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
-async def modify_index(request: Request, collection: Collection, change: Document) -> Document:
+async def modify_index(
+    request: Request[Member], collection: Collection, change: Document
+) -> Document:
     """Change the options of an index; return the reply's fields.
 
     Raises:
@@ -35,7 +37,7 @@ async def modify_index(request: Request, collection: Collection, change: Documen
             index over duplicates, with `violations`.
 
     """
-    member = member_of(request)
+    member = request.node
     _check_which(change)
     wanted: Document = {key: change[key] for key in _CHANGES if key in change}
     if not wanted:
@@ -57,11 +59,11 @@ async def modify_index(request: Request, collection: Collection, change: Documen
         return {}
     reply, changes = _told(index, wanted)
     if changes:
-        await member.catalog(
+        await member.catalog.change(
             member.engine.set_index_options(collection, index.name, changes), request.op
         )
     else:  # as in MongoDB, where somebody has asked for what is so already, the log says so
-        await member.catalog(
+        await member.catalog.change(
             member.engine.set_options(collection, collection.options, {}), request.op
         )
     return reply
@@ -161,7 +163,9 @@ def _check_expiry(index: Index, changes: Document) -> None:
     changes["expireAfterSeconds"] = int(seconds)
 
 
-async def _look_for_duplicates(request: Request, collection: Collection, index: Index) -> None:
+async def _look_for_duplicates(
+    request: Request[Member], collection: Collection, index: Index
+) -> None:
     """Raise 359 when documents share a key of an index that is to be unique."""
     violations = await _violations(request, collection, index)
     if violations:
@@ -173,7 +177,9 @@ async def _look_for_duplicates(request: Request, collection: Collection, index: 
         )
 
 
-async def _violations(request: Request, collection: Collection, index: Index) -> list[Document]:
+async def _violations(
+    request: Request[Member], collection: Collection, index: Index
+) -> list[Document]:
     """Return the ids of documents that share a key, a group for each key."""
     groups: list[Document] = []
     size = 0

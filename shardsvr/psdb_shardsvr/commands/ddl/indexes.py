@@ -13,18 +13,12 @@ from psdb_server.arguments.fields import Field, is_number, type_name
 from psdb_server.arguments.numbers import is_nan
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog import timeseries
-from psdb_shardsvr.catalog.collections import (
-    collection_for_write,
-    existing_collection,
-    find_collection,
-    member_of,
-    name_of,
-)
+from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import other_clustered_index
 from psdb_shardsvr.commands.ddl.collections import cursor_reply
+from psdb_shardsvr.commands.targets import existing_collection, find_collection, name_of
 from psdb_shardsvr.concurrency.write_timeout import waiting
-from psdb_shardsvr.maintenance.profiler import PROFILE
 from psdb_shardsvr.member import Member
 from psdb_store.indexes import specifications
 from psdb_store.indexes.kinds import compile_partial
@@ -48,9 +42,9 @@ def _check_inherited(collection: Collection, specs: list[Document]) -> None:
             )
 
 
-async def create_indexes(request: Request) -> Reply:
+async def create_indexes(request: Request[Member]) -> Reply:
     """Create indexes; those that exist already are skipped."""
-    member, name = member_of(request), name_of(request)
+    member, name = request.node, name_of(request)
     specs = request.args["indexes"]
     if (request.db, name) == ("config", "transactions"):
         raise MongoError(
@@ -69,12 +63,12 @@ async def create_indexes(request: Request) -> Reply:
             )
         if "partialFilterExpression" in checked:
             compile_partial(checked)
-    _check_clustered(member.engine.collection(request.db, name), specs)
+    _check_clustered(member.collections.latest(request.op, request.db, name), specs)
     if request.op.snapshot is not None:
         return in_transactions.create_indexes(request, specs)
     while True:
-        existed = member.engine.collection(request.db, name) is not None
-        collection = await collection_for_write(member, request.db, name)
+        existed = member.collections.latest(request.op, request.db, name) is not None
+        collection = await member.collections.for_write(request.op, request.db, name)
         try:
             return await _create_in(request, collection, existed=existed)
         except MongoError as error:
@@ -100,8 +94,8 @@ def _check_clustered(collection: Collection | None, specs: list[Document]) -> No
         raise other_clustered_index()
 
 
-async def _create_in(request: Request, collection: Collection, *, existed: bool) -> Reply:
-    member, specs = member_of(request), request.args["indexes"]
+async def _create_in(request: Request[Member], collection: Collection, *, existed: bool) -> Reply:
+    member, specs = request.node, request.args["indexes"]
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
     known = frozenset(collection.indexes)
     _check_inherited(collection, specs)
@@ -122,10 +116,10 @@ async def _create_in(request: Request, collection: Collection, *, existed: bool)
                 continue
             note = _progress(request, number, len(checked))
             build = member.engine.create_index(collection, spec, note, waiting)
-            made.append(await member.catalog(build, request.op, works=True))
+            made.append(await member.catalog.change(build, request.op, works=True))
     except MongoError:
         for index in made:  # a command builds all of its indexes or none
-            await member.catalog(member.engine.rollback_index(collection, index))
+            await member.catalog.change(member.engine.rollback_index(collection, index))
         raise
     hidden = int(collection.is_clustered)  # the clustered one is no index beside the documents
     reply: Document = {
@@ -183,7 +177,7 @@ def _check_together(collection: Collection, checked: list[Document]) -> None:
             present.append(spec)
 
 
-def _progress(request: Request, number: int, count: int) -> Callable[[int, int], None]:
+def _progress(request: Request[Member], number: int, count: int) -> Callable[[int, int], None]:
     """Show a build in `currentOp`, and let it be killed and timed out."""
 
     def note(done: int, total: int) -> None:
@@ -200,9 +194,9 @@ def _progress(request: Request, number: int, count: int) -> Callable[[int, int],
     return note
 
 
-async def drop_indexes(request: Request) -> Reply:
+async def drop_indexes(request: Request[Member]) -> Reply:
     """Drop indexes by name, names, key pattern, or all but `_id_` (`*`)."""
-    member = member_of(request)
+    member = request.node
     collection = find_collection(request)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns not found {request.op.ns}")
@@ -228,7 +222,7 @@ async def drop_indexes(request: Request) -> Reply:
         # The end of a build may have taken others of its command along.
         if name in collection.indexes or name in collection.building:
             try:
-                await member.catalog(member.engine.drop_index(collection, name), request.op)
+                await member.catalog.change(member.engine.drop_index(collection, name), request.op)
             except MongoError as error:
                 if target != "*" or error.code != Code.INDEX_NOT_FOUND:
                     raise
@@ -289,7 +283,7 @@ def _find(collection: Collection, target: Any) -> Index:
     return found[0]
 
 
-async def list_indexes(request: Request) -> Reply:
+async def list_indexes(request: Request[Member]) -> Reply:
     """List a collection's indexes."""
     collection = find_collection(request)
     if collection is None:
@@ -320,13 +314,13 @@ def describe_index(index: Index) -> Document:
     return {"v": spec.pop("v", 2), "key": spec.pop("key"), "name": spec.pop("name"), **spec}
 
 
-async def rollback_indexes(request: Request) -> Reply:
+async def rollback_indexes(request: Request[Member]) -> Reply:
     """Drop what was built here for a command that failed on another shard."""
-    member, collection = member_of(request), find_collection(request)
+    member, collection = request.node, find_collection(request)
     if collection is not None:
         for index in [collection.indexes.get(name) for name in request.args["indexes"]]:
             if index is not None:
-                await member.catalog(member.engine.rollback_index(collection, index))
+                await member.catalog.change(member.engine.rollback_index(collection, index))
     return {}
 
 

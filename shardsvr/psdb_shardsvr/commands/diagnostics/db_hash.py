@@ -17,8 +17,8 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.catalog.collections import member_of
-from psdb_shardsvr.maintenance.profiler import PROFILE
+from psdb_shardsvr.catalog.collections import PROFILE
+from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 
@@ -57,7 +57,7 @@ def _first(pair: tuple[bytes, bytes]) -> bytes:
     return pair[0]
 
 
-def _chosen(request: Request) -> list[Collection]:
+def _chosen(request: Request[Member]) -> list[Collection]:
     """Return the collections to digest, in order of name."""
     given = request.args.get("collections")
     wanted = given if type(given) is list else []
@@ -65,16 +65,16 @@ def _chosen(request: Request) -> list[Collection]:
         raise MongoError(Code.BAD_VALUE, "collections entries have to be strings")
     return [
         c
-        for c in member_of(request).engine.collections(request.db)
+        for c in request.node.collections.of_database(request.op, request.db)
         if not c.is_view and c.name not in _OF_ONE_MEMBER and (not wanted or c.name in wanted)
     ]
 
 
-async def db_hash(request: Request) -> Reply:
+async def db_hash(request: Request[Member]) -> Reply:
     """Digest a database's collections, or those that `collections` names."""
     if request.target == "":
         raise MongoError(Code.INVALID_NAMESPACE, "Cannot pass empty string for 'dbHash' field")
-    member = member_of(request)
+    member = request.node
     chosen = _chosen(request)
     whole, digests = _new_digest(), {}
     with member.engine.view(member.engine.versions.committed_time) as view:

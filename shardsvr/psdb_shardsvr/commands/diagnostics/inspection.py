@@ -18,8 +18,9 @@ from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.arguments.numbers import taken
 from psdb_server.commands.settings_fields import METADATA
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import existing_collection, member_of
 from psdb_shardsvr.commands.ddl.indexes import check_quorum
+from psdb_shardsvr.commands.targets import existing_collection
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Query, plan_query
 from psdb_store.records.collection import Collection
 
@@ -29,27 +30,27 @@ _NOT_IN_DATABASES: Final = frozenset(' /\\"')
 _QUORUM_MAX: Final = 50
 
 
-async def file_md5(request: Request) -> Reply:
+async def file_md5(request: Request[Member]) -> Reply:
     """Digest a GridFS file: the data of its chunks in order."""
     if request.args.get("partialOk") or "md5state" in request.args:
         raise MongoError(
             Code.NOT_IMPLEMENTED, "filemd5 with partialOk is not supported by PSDB yet"
         )
-    member = member_of(request)
+    member = request.node
     root = request.args.get("root", "fs")
     if type(root) is not str:
         raise MongoError(Code.INVALID_NAMESPACE, "'root' must be of type String")
     name = check_collection_name(request.db, f"{root}.chunks")
     digest = hashlib.md5(usedforsecurity=False)
     count = 0
-    collection = member.engine.collection(request.db, name)
+    collection = member.collections.latest(request.op, request.db, name)
     if collection is not None:
-        context = member.context()
+        context = member.contexts.context()
         plan = plan_query(
             Query(
                 collection,
                 compile_filter({"files_id": request.target}, context),
-                member.env(),
+                member.contexts.env(),
                 sort=compile_sort({"files_id": 1, "n": 1}, context),
             )
         )
@@ -75,9 +76,9 @@ def _data(chunk: Document, number: int) -> bytes:
     return bytes(data)
 
 
-async def lock_info(request: Request) -> Reply:
+async def lock_info(request: Request[Member]) -> Reply:
     """Tell of the one lock there is: that of `fsync`, and who waits for it."""
-    member = member_of(request)
+    member = request.node
     if not member.fsync_lock.locks:
         return {"lockInfo": []}
     granted: Document = {
@@ -128,7 +129,7 @@ def _check_names(db: str | None, collection: str | None) -> None:
             raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified '{collection}'")
 
 
-async def validate_db_metadata(request: Request) -> Reply:
+async def validate_db_metadata(request: Request[Member]) -> Reply:
     """Tell which views, validators and indexes a client of the Stable API could not use."""
     parameters = _API_PARAMETERS.parse(request.args["apiParameters"])
     for name in ("strict", "deprecationErrors"):
@@ -138,21 +139,21 @@ async def validate_db_metadata(request: Request) -> Reply:
                 Code.TYPE_MISMATCH, f"Field '{name}' should be a boolean value, but found: {found}"
             )
     _check_names(request.args.get("db"), request.args.get("collection"))
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     strict = bool(parameters.get("strict")) and parameters["version"] == "1"
     errors: list[Document] = []
     for db in [args["db"]] if args.get("db") else member.engine.databases():
-        for collection in member.engine.collections(db):
+        for collection in member.collections.of_database(request.op, db):
             if args.get("collection", collection.name) == collection.name:
                 errors += _metadata_errors(request, collection, strict=strict)
     return {"apiVersionErrors": errors}
 
 
-def _metadata_errors(request: Request, c: Collection, *, strict: bool) -> list[Document]:
+def _metadata_errors(request: Request[Member], c: Collection, *, strict: bool) -> list[Document]:
     from psdb_query.pipeline_compiler import compile_pipeline
 
     found: list[Document] = []
-    context = member_of(request).context(api_strict=strict)
+    context = request.node.contexts.context(api_strict=strict)
     try:
         if c.is_view:
             compile_pipeline(
@@ -206,7 +207,7 @@ def _check_quorum_type(quorum: Any) -> None:
         )
 
 
-async def set_index_commit_quorum(request: Request) -> Reply:
+async def set_index_commit_quorum(request: Request[Member]) -> Reply:
     """Check a quorum for indexes under construction; a build does not wait for one."""
     collection = existing_collection(request)
     names = request.args["indexNames"]
@@ -230,7 +231,7 @@ async def set_index_commit_quorum(request: Request) -> Reply:
             f"Cannot find an index build on collection '{collection.ns}' with the provided index "
             "names",
         )
-    check_quorum(member_of(request), request.args["commitQuorum"])
+    check_quorum(request.node, request.args["commitQuorum"])
     return {}
 
 

@@ -8,14 +8,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.fields import CHECKS, Field, sample_rate
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import create_quietly, member_of
-from psdb_shardsvr.maintenance.profiler import PROFILE, SIZE_BYTES, Level
+from psdb_shardsvr.catalog.collections import PROFILE
+from psdb_shardsvr.maintenance.profiler import SIZE_BYTES, Level
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.filter_text import filter_document
 
 
-async def profile(request: Request) -> Reply:
+async def profile(request: Request[Member]) -> Reply:
     """Set a database's profiling level (-1: only tell it); return what was set before."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     level: int = CHECKS["int"](request.target, "profile.profile")
     was = member.profiler.level(request.db)
     reply: Document = {"was": was.level, "slowms": member.slow_ms, "sampleRate": member.sample_rate}
@@ -27,11 +28,11 @@ async def profile(request: Request) -> Reply:
         )
     rate = sample_rate(args.get("sampleRate"))
     chosen = _filter(request, args.get("filter", MISSING), was)
-    missing = member.engine.collection(request.db, PROFILE) is None
+    missing = member.collections.latest(request.op, request.db, PROFILE) is None
     if level > 0 and missing and member.is_primary:
         options: Document = {"capped": True, "size": SIZE_BYTES}
         async with member.fsync_lock.passage(request.op):
-            await create_quietly(member, request.db, PROFILE, options)
+            await member.catalog.create_quietly(request.db, PROFILE, options)
     if "slowms" in args:
         member.slow_ms = args["slowms"]
     if rate is not None:
@@ -41,7 +42,7 @@ async def profile(request: Request) -> Reply:
     return reply
 
 
-def _filter(request: Request, spec: Any, was: Level) -> Level:
+def _filter(request: Request[Member], spec: Any, was: Level) -> Level:
     """Return the filter to be: a new one, none after "unset", else the one there was."""
     if spec is MISSING:
         return Level(was.level, was.filter_spec, was.filter)
@@ -51,13 +52,13 @@ def _filter(request: Request, spec: Any, was: Level) -> Level:
         raise MongoError(Code.BAD_VALUE, "Expected an object, or the string 'unset'.")
     from psdb_query.filters import compile_filter
 
-    compiled = compile_filter(spec, member_of(request).context())
+    compiled = compile_filter(spec, request.node.contexts.context())
     return Level(was.level, filter_document(compiled.tree), compiled)
 
 
-async def top(request: Request) -> Reply:
+async def top(request: Request[Member]) -> Reply:
     """Return how often and how long each collection was used, in microseconds."""
-    member = member_of(request)
+    member = request.node
     totals: Document = {"note": "all times in microseconds"}
     for collection in sorted(member.engine.catalog.all(), key=lambda one: one.ns):
         if collection.usage is not None:

@@ -14,7 +14,9 @@ from psdb_server.arguments import numbers
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import find_collection, member_of, name_of, not_on_view
+from psdb_shardsvr.catalog.collections import not_on_view
+from psdb_shardsvr.commands.targets import find_collection, name_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.cloning import shard_index, size_of
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
@@ -93,20 +95,20 @@ def storage_stats(collection: Collection | None, scale: int) -> Document:
     }
 
 
-def _scale(request: Request) -> int:
+def _scale(request: Request[Member]) -> int:
     return numbers.at_least(1, request.args.get("scale", 1), "scale")
 
 
-async def coll_stats(request: Request) -> Reply:
+async def coll_stats(request: Request[Member]) -> Reply:
     """Return a collection's sizes."""
     name_of(request)
     return {"ns": request.op.ns, **storage_stats(find_collection(request), _scale(request))}
 
 
-async def db_stats(request: Request) -> Reply:
+async def db_stats(request: Request[Member]) -> Reply:
     """Return a database's sizes."""
     scale = _scale(request)
-    found = member_of(request).engine.collections(request.db)
+    found = request.node.collections.of_database(request.op, request.db)
     stored = [collection for collection in found if not collection.is_view]
     count = sum(collection.count for collection in stored)
     data = sum(collection.data_size_bytes for collection in stored)
@@ -133,11 +135,11 @@ async def db_stats(request: Request) -> Reply:
             "indexFreeStorageSize": 0.0,
             "totalFreeStorageSize": free / scale,
         }
-    used, total = disk_space(member_of(request).engine)
+    used, total = disk_space(request.node.engine)
     return reply | {"fsUsedSize": used / scale, "fsTotalSize": total / scale}
 
 
-async def data_size(request: Request) -> Reply:
+async def data_size(request: Request[Member]) -> Reply:
     """Return the size of a collection's documents, or of those in a range of an index."""
     args, clock = request.args, request.node.world.clock
     began = clock.monotonic()
@@ -164,12 +166,12 @@ async def data_size(request: Request) -> Reply:
     }
 
 
-def _measured(request: Request) -> Collection | None:
+def _measured(request: Request[Member]) -> Collection | None:
     """Return the collection that `dataSize` names as `database.collection`, None without one."""
     db, _, name = request.target.partition(".")
     if not db or not name:
         raise MongoError(Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name")
-    collection = member_of(request).engine.collection(*split_namespace(request.target))
+    collection = request.node.collections.latest(request.op, *split_namespace(request.target))
     if collection is not None and collection.is_view:
         raise not_on_view(collection)
     if collection is not None and collection.is_timeseries:
@@ -180,7 +182,7 @@ def _measured(request: Request) -> Collection | None:
     return collection
 
 
-async def _size_up_to(request: Request, collection: Collection) -> tuple[int, int, bool]:
+async def _size_up_to(request: Request[Member], collection: Collection) -> tuple[int, int, bool]:
     """Add up documents until there are more than `maxSize` bytes or `maxObjects` of them."""
     size_most, count_most = (request.args.get(name) or None for name in ("maxSize", "maxObjects"))
     size = count = 0
@@ -198,7 +200,7 @@ async def _size_up_to(request: Request, collection: Collection) -> tuple[int, in
     return size, count, False
 
 
-async def _size_of_range(request: Request, collection: Collection) -> tuple[int, int]:
+async def _size_of_range(request: Request[Member], collection: Collection) -> tuple[int, int]:
     args = request.args
     pattern = check_pattern(args.get("keyPattern") or dict.fromkeys(args["min"], 1))
     if shard_index(collection, pattern) is None:

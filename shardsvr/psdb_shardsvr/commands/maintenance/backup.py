@@ -15,15 +15,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 from psdb_store.files import snapshot
 
 PIECE_BYTES: Final = 8 * 1024 * 1024
 
 
-async def begin(request: Request) -> Reply:
+async def begin(request: Request[Member]) -> Reply:
     """Make a checkpoint and keep its files."""
-    member = member_of(request)
+    member = request.node
     await member.engine.checkpoint()
     pinned = await snapshot.pin(member.engine)
     number = member.backups.add(pinned, member.world.clock.monotonic())
@@ -33,9 +33,9 @@ async def begin(request: Request) -> Reply:
     return {"backup": number, "manifest": Binary(pinned.line), "files": files}
 
 
-async def read(request: Request) -> Reply:
+async def read(request: Request[Member]) -> Reply:
     """Return a piece of one of the files; an empty one is the end."""
-    member = member_of(request)
+    member = request.node
     pinned = member.backups.use(request.target, member.world.clock.monotonic())
     files, number, offset = pinned.files, request.args["file"], request.args["offset"]
     if number >= len(files) or offset > files[number]["bytes"]:
@@ -43,9 +43,9 @@ async def read(request: Request) -> Reply:
     return {"data": Binary(await pinned.read(files[number], offset, PIECE_BYTES))}
 
 
-async def end(request: Request) -> Reply:
+async def end(request: Request[Member]) -> Reply:
     """Let the files go."""
-    member_of(request).backups.end(request.target)
+    request.node.backups.end(request.target)
     return {}
 
 

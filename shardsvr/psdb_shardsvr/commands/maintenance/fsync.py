@@ -6,12 +6,12 @@ from bson.int64 import Int64
 
 from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 
 
-async def fsync(request: Request) -> Reply:
+async def fsync(request: Request[Member]) -> Reply:
     """Make a checkpoint. What was acknowledged is durable already, in the journal."""
-    member = member_of(request)
+    member = request.node
     if not request.args.get("lock"):
         await member.engine.checkpoint()
         return {"numFiles": 1}
@@ -25,9 +25,9 @@ async def fsync(request: Request) -> Reply:
     return {**LOCKED_INFO, "lockCount": Int64(locks)}
 
 
-async def fsync_unlock(request: Request) -> Reply:
+async def fsync_unlock(request: Request[Member]) -> Reply:
     """Take back one lock; writes go on after the last."""
-    locks = member_of(request).fsync_lock.unlock()
+    locks = request.node.fsync_lock.unlock()
     return {"info": "fsyncUnlock completed", "lockCount": Int64(locks)}
 
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
+from psdb_shardsvr.member import Member
 
 
-async def append_oplog_note(request: Request) -> Reply:
+async def append_oplog_note(request: Request[Member]) -> Reply:
     """Log `data`, unless the log has reached `maxClusterTime`."""
-    member, wanted = member_of(request), request.args.get("maxClusterTime")
+    member, wanted = request.node, request.args.get("maxClusterTime")
     last = member.engine.state.last_time
     if wanted is not None and wanted <= last:
         raise MongoError(

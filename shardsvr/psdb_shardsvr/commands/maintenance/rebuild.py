@@ -14,16 +14,11 @@ from psdb_server.arguments.namespaces import check_collection_name, check_new_co
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.capped import capped_options
-from psdb_shardsvr.catalog.collections import (
-    dropped,
-    existing_collection,
-    member_of,
-    not_on_view,
-    ready,
-)
+from psdb_shardsvr.catalog.collections import dropped, not_on_view
 from psdb_shardsvr.catalog.option_fields import CAPPED_BYTES_MAX
 from psdb_shardsvr.commands.ddl.indexes import describe_index
 from psdb_shardsvr.commands.diagnostics.stats import free_bytes
+from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_store.indexes.builds import index_entries
 from psdb_store.latch import Latch
@@ -31,9 +26,9 @@ from psdb_store.maintenance import compact as rewrite
 from psdb_store.records.collection import Collection
 
 
-async def compact(request: Request) -> Reply:
+async def compact(request: Request[Member]) -> Reply:
     """Write a collection's data file anew without what no longer counts."""
-    member = member_of(request)
+    member = request.node
     if request.db in ("admin", "config", "local") and request.target.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, "can't compact a system namespace")
     collection = existing_collection(request)
@@ -47,9 +42,9 @@ async def compact(request: Request) -> Reply:
     return {"bytesFreed": shortest(max(0, before - collection.storage_size_bytes))}
 
 
-async def re_index(request: Request) -> Reply:
+async def re_index(request: Request[Member]) -> Reply:
     """Build all indexes of a collection anew from its documents."""
-    if member_of(request).replica_set is not None:
+    if request.node.replica_set is not None:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "reIndex is only allowed on a standalone mongod instance."
         )
@@ -76,9 +71,10 @@ def rebuild_indexes(collection: Collection) -> None:
         id_index.fill([key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()])
 
 
-async def _closed(member: Member, db: str, name: str) -> tuple[Collection, Latch]:
+async def _closed(request: Request[Member], name: str) -> tuple[Collection, Latch]:
     """Return a collection that writers wait for until the latch is opened."""
-    collection = await ready(member, db, name)
+    db = request.db
+    collection = await request.node.collections.ready(request.op, db, name)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"source collection {db}.{name} does not exist")
     if collection.is_view:
@@ -96,9 +92,9 @@ def _opened(collection: Collection, latch: Latch) -> None:
     latch.open()
 
 
-async def _copy(request: Request, source: Collection, target: Collection) -> None:
+async def _copy(request: Request[Member], source: Collection, target: Collection) -> None:
     """Insert a collection's documents, as they stand, into a capped one; the oldest may go."""
-    engine = member_of(request).engine
+    engine = request.node.engine
     after: int | None = None
     while records := source.scan(after, YIELD_DOCUMENTS):
         after = records[-1].rid
@@ -110,7 +106,7 @@ async def _copy(request: Request, source: Collection, target: Collection) -> Non
         await request.op.checkpoint(len(records))
 
 
-def _capped(request: Request) -> Document:
+def _capped(request: Request[Member]) -> Document:
     """Return the options of the capped collection to be made; 72 without a size."""
     size: Any = request.args.get("size")
     if not is_number(size) or clamp_to_long(size) < 1:
@@ -122,35 +118,38 @@ _SIZE: Final = within(1, CAPPED_BYTES_MAX)
 
 
 async def _fill_capped(
-    request: Request, source: Collection, name: str, options: Document
+    request: Request[Member], source: Collection, name: str, options: Document
 ) -> Collection:
     """Make a capped collection of a source's documents; nothing is left when that fails."""
-    member = member_of(request)
+    member = request.node
     if "collation" in source.options:
         options["collation"] = source.options["collation"]
-    made = await member.catalog(member.engine.create_collection(source.db, name, options))
+    made = await member.catalog.change(member.engine.create_collection(source.db, name, options))
     try:
         await _copy(request, source, made)
     except BaseException:
-        await member.catalog(member.engine.drop_collection(made))
+        await member.catalog.change(member.engine.drop_collection(made))
         raise
     return made
 
 
-async def convert_to_capped(request: Request) -> Reply:
+async def convert_to_capped(request: Request[Member]) -> Reply:
     """Put a capped copy in a collection's place; indexes other than `_id_` are not kept."""
-    member = member_of(request)
+    member = request.node
     name = check_collection_name(request.db, request.target)
     options = _capped(request)
-    if name.startswith("system.") or member.engine.collection(request.db, name) is not None:
+    if (
+        name.startswith("system.")
+        or member.collections.latest(request.op, request.db, name) is not None
+    ):
         # MongoDB copies into a collection of such a name, which may be none.
         check_new_collection_name(request.db, f"tmpXXXXX.convertToCapped.{name}")
-    source, latch = await _closed(member, request.db, name)
+    source, latch = await _closed(request, name)
     try:
         made = await _fill_capped(
             request, source, f"tmp.convertToCapped.{member.world.random.uuid().hex()}", options
         )
-        await member.catalog(
+        await member.catalog.change(
             member.engine.rename_collection(made, request.db, name, drop_target=True)
         )
     finally:
@@ -159,9 +158,9 @@ async def convert_to_capped(request: Request) -> Reply:
     return {}
 
 
-async def clone_as_capped(request: Request) -> Reply:
+async def clone_as_capped(request: Request[Member]) -> Reply:
     """Copy a collection's documents into a new capped one."""
-    member = member_of(request)
+    member = request.node
     name: Any = request.target
     target: Any = request.args.get("toCollection")
     for field, value in ((request.command.name, name), ("toCollection", target)):
@@ -171,13 +170,13 @@ async def clone_as_capped(request: Request) -> Reply:
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid source collection name: {name}")
     check_new_collection_name(request.db, target)
     options = _capped(request)
-    if member.engine.collection(request.db, target) is not None:
+    if member.collections.latest(request.op, request.db, target) is not None:
         raise MongoError(
             Code.NAMESPACE_EXISTS,
             f"cloneCollectionAsCapped failed - destination collection {request.db}.{target} "
             f"already exists. source collection: {request.db}.{name}",
         )
-    source, latch = await _closed(member, request.db, name)
+    source, latch = await _closed(request, name)
     try:
         await _fill_capped(request, source, target, options)
     finally:

@@ -16,9 +16,10 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import existing_collection, member_of
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
+from psdb_shardsvr.commands.targets import existing_collection
+from psdb_shardsvr.member import Member
 from psdb_store.maintenance import verify_files
 from psdb_store.records.collection import Collection, Index
 from psdb_store.records.record import Record
@@ -74,10 +75,10 @@ _ARRAY: Final = 0x04
 class Validation:
     """One run over a collection."""
 
-    def __init__(self, request: Request, collection: Collection) -> None:
+    def __init__(self, request: Request[Member], collection: Collection) -> None:
         self._op = request.op
-        self._member = member_of(request)
-        self._env = self._member.env()
+        self._member = request.node
+        self._env = self._member.contexts.env()
         self.collection = collection
         self.indexes = dict(collection.indexes)
         self.problems: dict[str, list[str]] = {name: [] for name in self.indexes}
@@ -222,7 +223,7 @@ class Validation:
         }
 
 
-async def validate(request: Request) -> Reply:
+async def validate(request: Request[Member]) -> Reply:
     """Check that a collection's records, indexes and validator agree."""
     args: dict[str, Any] = request.args
     _check_options(args)

@@ -12,14 +12,15 @@ from psdb_query.stages.output import check_level
 from psdb_server.arguments.fields import Field, is_number
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.sessions.cursors import Cursor, batch_size_of
-from psdb_shardsvr.catalog.collections import member_of, name_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
+from psdb_shardsvr.commands.targets import name_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
 
 
-async def aggregate(request: Request) -> Reply:
+async def aggregate(request: Request[Member]) -> Reply:
     """Run a pipeline."""
     args = request.args
     size = batch_size_of(args.get("cursor", {}))
@@ -31,7 +32,7 @@ async def aggregate(request: Request) -> Reply:
             )
         from psdb_shardsvr.commands.queries.explain import explain_aggregate
 
-        apply_query_settings(request, explain=True)
+        apply_query_settings(request.node.settings, request, explain=True)
         return await explain_aggregate(request, args, "queryPlanner")
     if "cursor" not in args:
         raise MongoError(
@@ -44,7 +45,7 @@ async def aggregate(request: Request) -> Reply:
         from psdb_shardsvr.commands.queries.change_stream import open_stream
 
         return await open_stream(request, name, size)
-    apply_query_settings(request)
+    apply_query_settings(request.node.settings, request)
     _check_local(request)
     aggregation = Aggregation(request, name, args["pipeline"], args)
     source = PipelineSource(aggregation.ports, aggregation.run())
@@ -59,7 +60,7 @@ _LOCAL_STAGES: Final = ("$currentOp", "$listLocalSessions", "$planCacheStats")
 """Stages that tell of the server itself: no read concern but `local` has a meaning there."""
 
 
-def _check_local(request: Request) -> None:
+def _check_local(request: Request[Member]) -> None:
     level = request.generic.read_concern.get("level", "local")
     if level == "local":
         return
@@ -73,9 +74,9 @@ def _check_local(request: Request) -> None:
             )
 
 
-async def _write(request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply:
+async def _write(request: Request[Member], run: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply:
     """Run a pipeline that writes, on the primary wherever it was sent."""
-    member = member_of(request)
+    member = request.node
     replica_set = member.replica_set
     if replica_set is not None and not replica_set.is_primary:
         return await replicated_writes.on_the_primary(replica_set, request)
@@ -83,7 +84,7 @@ async def _write(request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
 
 
 async def first_batch(
-    request: Request, source: PipelineSource, ns: str, size: int, *, writes: bool
+    request: Request[Member], source: PipelineSource, ns: str, size: int, *, writes: bool
 ) -> RawReply:
     """Fetch the first batch; register a cursor when more is left. A pipeline that writes runs."""
     cursor = Cursor(0, ns, source, request.generic.lsid)
@@ -102,7 +103,7 @@ async def first_batch(
     return first_reply(request.op, opened.id, batch)
 
 
-def _collection_name(request: Request) -> str | None:
+def _collection_name(request: Request[Member]) -> str | None:
     target = request.target
     if type(target) is str:
         return name_of(request)

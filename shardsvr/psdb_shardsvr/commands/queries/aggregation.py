@@ -16,7 +16,8 @@ from psdb_query.stages.touched import foreign_names
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
-from psdb_shardsvr.catalog.collections import is_spread, member_of, not_the_views, resolve_view
+from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_the_views
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.ports import Ports, encode_batches, run_over
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.reads.metadata import check_distance, no_score, wanted_meta
@@ -47,30 +48,35 @@ class Aggregation:
 
     """
 
-    def __init__(self, request: Request, name: str | None, spec: list[Any], args: Document) -> None:
-        member = member_of(request)
-        collection = member.collection(request.op, request.db, name) if name is not None else None
+    def __init__(
+        self, request: Request[Member], name: str | None, spec: list[Any], args: Document
+    ) -> None:
+        member = request.node
+        collection = (
+            member.collections.get(request.op, request.db, name) if name is not None else None
+        )
         collation = args.get("collation")
         if collection is not None and collection.is_view and not _tells_of_itself(spec):
             of_view = collection
-            name, prefix, view_collation = resolve_view(member, request.db, of_view)
+            name, prefix, view_collation = member.catalog.resolve_view(request.db, of_view)
             if collation is not None and not same_collation(
-                member.context(collation).collation, member.context(view_collation).collation
+                member.contexts.context(collation).collation,
+                member.contexts.context(view_collation).collation,
             ):
                 raise not_the_views(of_view)
             collation = view_collation
             _check_local(request, of_view, name, prefix, view_collation)
             _check_joined(request, spec)
             spec = [*prefix, *spec]
-            collection = member.collection(request.op, request.db, name)
+            collection = member.collections.get(request.op, request.db, name)
         else:
             _check_joined(request, spec)
             if collation is None and collection is not None:
                 collation = collection.options.get("collation")
         self.collection = collection
         self.args = args
-        self.env: Env = member.env(args.get("let"), request.op)
-        context = member.context(
+        self.env: Env = member.contexts.env(args.get("let"), request.op)
+        context = member.contexts.context(
             collation, args.get("let"), api_strict=request.generic.api_strict, scripts=True
         )
         self.pipeline: Pipeline = compile_pipeline(
@@ -111,14 +117,14 @@ class Aggregation:
 
 
 def _check_local(
-    request: Request, view: Collection, name: str, pipeline: list[Any], collation: Any
+    request: Request[Member], view: Collection, name: str, pipeline: list[Any], collation: Any
 ) -> None:
     """Send a router back that reads a view here of collections that are sharded."""
     if not (request.message.routed or request.generic.routed):
         return
-    member, db = member_of(request), request.db
+    member, db = request.node, request.db
     touched = [(db, name), *foreign_names(pipeline, db)]
-    if not any(is_spread(member, *pair) for pair in touched):
+    if not any(_is_spread(member, *pair) for pair in touched):
         return
     resolved: Document = {"ns": f"{db}.{name}", "pipeline": pipeline}
     if collation is not None:
@@ -146,15 +152,15 @@ def _check_score(pipeline: Pipeline) -> None:
         raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
 
 
-def _check_joined(request: Request, spec: list[Any]) -> None:
+def _check_joined(request: Request[Member], spec: list[Any]) -> None:
     """Send a router back that does not know what a view stands on that its pipeline reads."""
     names = foreign_names(spec, request.db)
     if not names or not (request.message.routed or request.generic.routed):
         return
-    member = member_of(request)
+    member = request.node
     for db, name in names:
-        collection = member.engine.collection(db, name)
-        if collection is not None and collection.is_view and is_spread(member, db, name):
+        collection = member.collections.latest(request.op, db, name)
+        if collection is not None and collection.is_view and _is_spread(member, db, name):
             raise MongoError(
                 Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD,
                 f"Command on view must be executed by a router: {db}.{name}",
@@ -165,3 +171,16 @@ def _check_joined(request: Request, spec: list[Any]) -> None:
 def _tells_of_itself(spec: list[Any]) -> bool:
     """Tell whether a pipeline is about a view itself, not about its documents."""
     return bool(spec) and type(spec[0]) is dict and "$collStats" in spec[0]
+
+
+def _is_spread(member: Member, db: str, name: str, depth: int = 0) -> bool:
+    """Tell whether a collection is sharded, or a view that reads one that is."""
+    if member.sharding.ownership(f"{db}.{name}") is not None:
+        return True
+    collection = member.engine.collection(db, name)
+    if collection is None or not collection.is_view or depth > VIEW_DEPTH_MAX:
+        return False
+    base, pipeline, _collation = member.catalog.resolve_view(db, collection)
+    return any(
+        _is_spread(member, *pair, depth + 1) for pair in [(db, base), *foreign_names(pipeline, db)]
+    )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.event_pipeline import EventPipeline
@@ -23,7 +23,7 @@ _IN_EXECUTOR: Final = (int(Code.CHANGE_STREAM_FATAL_ERROR), int(Code.NO_MATCHING
 """Errors that an event makes, whose messages say where it was met."""
 
 
-async def open_stream(request: Request, name: str | None, size: int) -> RawReply:
+async def open_stream(request: Request[Member], name: str | None, size: int) -> RawReply:
     """Open a change stream and return its first events.
 
     Args:
@@ -32,11 +32,11 @@ async def open_stream(request: Request, name: str | None, size: int) -> RawReply
         size: How many events are wanted now.
 
     """
-    member = cast("Member", request.node)
+    member = request.node
     op, args = request.op, request.args
     refuse_level(request.generic.read_concern.get("level"))
     _check_place(member, request, name)
-    context = member.context(
+    context = member.contexts.context(
         args.get("collation"), args.get("let"), api_strict=request.generic.api_strict, scripts=True
     )
     pipeline = EventPipeline(args["pipeline"], context, request.db, name)
@@ -45,7 +45,7 @@ async def open_stream(request: Request, name: str | None, size: int) -> RawReply
         is_part = bool(args.get("fromRouter"))
         start = await begin(member, op, pipeline.wanted, is_part=is_part)
         source = ChangeStreamSource(
-            member, pipeline, ports, member.env(args.get("let")), start, is_part=is_part
+            member, pipeline, ports, member.contexts.env(args.get("let")), start, is_part=is_part
         )
         cursor = Cursor(0, op.ns, source, request.generic.lsid)
         batch = await cursor.batch(op, size) if size else []
@@ -59,12 +59,12 @@ async def open_stream(request: Request, name: str | None, size: int) -> RawReply
     return await stream_reply(member, opened, batch, b"firstBatch")
 
 
-def _check_place(member: Member, request: Request, name: str | None) -> None:
+def _check_place(member: Member, request: Request[Member], name: str | None) -> None:
     """Refuse a stream where there is none: of a view, and of a server on its own."""
     routed = request.message.routed or request.generic.routed or request.args.get("fromRouter")
-    if member.replica_set is None and member.config_host is None and not routed:
+    if member.replica_set is None and member.identity.config_host is None and not routed:
         raise MongoError(40573, "The $changeStream stage is only supported on replica sets")
-    collection = None if name is None else member.engine.collection(request.db, name)
+    collection = None if name is None else member.collections.latest(request.op, request.db, name)
     if collection is not None and collection.is_view:
         raise not_on_view(collection)
 

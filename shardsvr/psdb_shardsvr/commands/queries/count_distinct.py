@@ -16,8 +16,9 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import document_elements
-from psdb_shardsvr.catalog.collections import find_collection, member_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.commands.targets import find_collection
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.indexes import natural_direction
 from psdb_shardsvr.reads import buckets
@@ -26,23 +27,23 @@ from psdb_shardsvr.transactions.snapshot_reads import time_of
 from psdb_store.records.collection import Collection
 
 
-def query_plan(request: Request, collection: Collection) -> Plan:
+def query_plan(request: Request[Member], collection: Collection) -> Plan:
     """Plan the `query` of a count or distinct."""
-    args, member = request.args, member_of(request)
+    args, member = request.args, request.node
     collation = args.get("collation") or collection.options.get("collation")
-    context = member.context(collation, scripts=True)
+    context = member.contexts.context(collation, scripts=True)
     scope = member.sharding.versions.scope(request, request.target)
     if collection.is_timeseries:
         refuse_near(args.get("query"))
     chosen = scope.guarded(compile_filter(args.get("query", {}), context))
-    env = member.env(op=request.op)
+    env = member.contexts.env(op=request.op)
     # As in MongoDB these commands know no cluster time, and `distinct` no time at all.
     env.pop("CLUSTER_TIME", None)
     if request.command.name == "distinct":
         del env["NOW"]
     return plan_query(
         Query(
-            member.state_of(request.op, collection),
+            member.collections.state_of(request.op, collection),
             chosen,
             env,
             hint=args.get("hint"),
@@ -53,18 +54,18 @@ def query_plan(request: Request, collection: Collection) -> Plan:
     )
 
 
-async def count(request: Request) -> Reply:
+async def count(request: Request[Member]) -> Reply:
     """Count the documents a query matches, within skip and limit."""
     args = request.args
-    measurements = buckets.behind(request)
+    measurements = buckets.behind(request.node.collections, request)
     if measurements is not None:  # a guess, as for all who ask for no filter: as if each were full
-        total = member_of(request).state_of(request.op, measurements).count
+        total = request.node.collections.state_of(request.op, measurements).count
         return {"n": -(-total // buckets.COUNT_MAX)}
     collection = find_collection(request)
     natural_direction(args.get("hint"))  # a bad one is refused where nothing is planned, too
     limit, skip = count_limit(args), args.get("skip", 0)
     if collection is None:
-        compile_filter(args.get("query", {}), member_of(request).context(scripts=True))
+        compile_filter(args.get("query", {}), request.node.contexts.context(scripts=True))
         return {"n": 0}
     if collection.is_view or is_log(collection):
         from psdb_shardsvr.commands.queries import views
@@ -72,7 +73,7 @@ async def count(request: Request) -> Reply:
         return _of_view(collection, {"n": await views.count(request, collection)})
     if is_whole(request):
         request.op.counted = True
-        total = member_of(request).state_of(request.op, collection).count
+        total = request.node.collections.state_of(request.op, collection).count
     else:
         total = await _count_matching(request, collection, skip + limit if limit else 0)
     total = max(0, total - skip)
@@ -81,14 +82,14 @@ async def count(request: Request) -> Reply:
     return {"n": total if total < 2**31 else Int64(total)}
 
 
-def is_whole(request: Request) -> bool:
+def is_whole(request: Request[Member]) -> bool:
     """Tell whether a count is of all documents, whose number is known."""
     args = request.args
-    scope = member_of(request).sharding.versions.scope(request, request.target)
+    scope = request.node.sharding.versions.scope(request, request.target)
     return not args.get("query") and args.get("hint", {}) == {} and scope.shows_all
 
 
-async def _count_matching(request: Request, collection: Collection, enough: int) -> int:
+async def _count_matching(request: Request[Member], collection: Collection, enough: int) -> int:
     execution = query_plan(request, collection).open()
     request.op.ran(execution)
     total = 0
@@ -99,21 +100,21 @@ async def _count_matching(request: Request, collection: Collection, enough: int)
         await request.op.checkpoint(YIELD_DOCUMENTS)
 
 
-async def distinct(request: Request) -> Reply:
+async def distinct(request: Request[Member]) -> Reply:
     """Return the distinct values of a field, in order."""
     args = request.args
     key = args["key"]
     if "\x00" in key:
         raise MongoError(31032, "Key field cannot contain an embedded null byte")
-    apply_query_settings(request)
+    apply_query_settings(request.node.settings, request)
     collection = find_collection(request)
     if collection is None:
-        compile_filter(args.get("query", {}), member_of(request).context(scripts=True))
+        compile_filter(args.get("query", {}), request.node.contexts.context(scripts=True))
         return {"values": []}
     if collection.is_view or is_log(collection):
         return _of_view(collection, {"values": await _distinct_on_view(request, collection)})
     collation = args.get("collation") or collection.options.get("collation")
-    context = member_of(request).context(collation)
+    context = request.node.contexts.context(collation)
     execution = query_plan(request, collection).open()
     request.op.ran(execution)
     found: dict[bytes, Any] = {}
@@ -137,11 +138,11 @@ def _of_view(view: Collection, reply: Document) -> Reply:
     return RawReply(document_elements({**reply, "ok": 1}), has_ok=True)
 
 
-async def _distinct_on_view(request: Request, view: Collection) -> list[Any]:
+async def _distinct_on_view(request: Request[Member], view: Collection) -> list[Any]:
     from psdb_shardsvr.commands.queries import views
 
     found: dict[bytes, Any] = {}
-    collation = member_of(request).context(view.options.get("collation")).collation
+    collation = request.node.contexts.context(view.options.get("collation")).collation
     documents = await views.matching(request, view)
     _collect(found, documents, request.args["key"], collation)
     return [found[key] for key in sorted(found)]

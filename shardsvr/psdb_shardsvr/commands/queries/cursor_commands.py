@@ -12,14 +12,14 @@ from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import AwaitSource, Cursor
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.change_streams.stream import ChangeStreamSource
 from psdb_shardsvr.commands.queries.change_stream import stream_error, stream_reply
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads.tailing import AWAIT_MS_DEFAULT
 from psdb_shardsvr.transactions.snapshot_reads import time_of
 
 
-async def get_more(request: Request) -> Reply:
+async def get_more(request: Request[Member]) -> Reply:
     """Return the next batch of a cursor."""
     node = request.node
     name = check_collection_name(request.db, request.args["collection"])
@@ -57,7 +57,7 @@ async def get_more(request: Request) -> Reply:
         raise
     node.cursors.checkin(cursor)
     if (cursor.command.get("readConcern") or {}).get("level") == "linearizable":
-        await member_of(request).linearize()
+        await request.node.linearize()
     request.op.returned = len(batch)
     request.op.origin = cursor.command
     if isinstance(cursor.source, ChangeStreamSource):
@@ -68,7 +68,7 @@ async def get_more(request: Request) -> Reply:
     return RawReply(cursor_elements(cursor.id, cursor.ns, batch, b"nextBatch", at=at))
 
 
-async def _next_batch(request: Request, cursor: Cursor) -> list[bytes]:
+async def _next_batch(request: Request[Member], cursor: Cursor) -> list[bytes]:
     """Fetch a batch; an awaiting cursor at its end waits for something to come."""
     op, size = request.op, request.args.get("batchSize", 0)
     if not cursor.await_data:
@@ -87,7 +87,7 @@ async def _next_batch(request: Request, cursor: Cursor) -> list[bytes]:
     return batch
 
 
-async def kill_cursors(request: Request) -> Reply:
+async def kill_cursors(request: Request[Member]) -> Reply:
     """Close cursors."""
     check_collection_name(request.db, request.target)
     killed: list[Int64] = []

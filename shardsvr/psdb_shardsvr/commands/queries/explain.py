@@ -16,17 +16,18 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import find_collection, member_of, name_of
 from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.explain_pipeline import as_find
+from psdb_shardsvr.commands.targets import find_collection, name_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import next_records, put_aside, whole_count
 from psdb_store.records.collection import Collection
 
 VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
 
 
-async def explain(request: Request) -> Reply:
+async def explain(request: Request[Member]) -> Reply:
     """Explain a find, count, distinct, aggregate, update, delete or findAndModify."""
     inner = request.target
     verbosity = request.args.get("verbosity", "allPlansExecution")
@@ -50,21 +51,21 @@ async def explain(request: Request) -> Reply:
     )
     request.op.ns = f"{request.db}.{nested.target}"
     if command.name in KINDS:
-        apply_query_settings(nested, explain=True)
+        apply_query_settings(nested.node.settings, nested, explain=True)
     if command.name == "aggregate":
         return await explain_aggregate(nested, args, verbosity)
     return await _explain_plan(nested, planner, verbosity)
 
 
 async def _explain_plan(
-    request: Request, planner: Callable[[Request, Collection], Any], verbosity: str
+    request: Request[Member], planner: Callable[[Request[Member], Collection], Any], verbosity: str
 ) -> Document:
     name_of(request)
     collection = find_collection(request)
     if collection is None:
         compile_filter(
             request.args.get("filter", request.args.get("query")) or {},
-            member_of(request).context(scripts=True),
+            request.node.contexts.context(scripts=True),
         )
         document = _nothing(request, verbosity)
     elif collection.is_view:
@@ -78,7 +79,7 @@ async def _explain_plan(
     return _finish(request, document)
 
 
-async def _execution(request: Request, plan: Any, verbosity: str) -> Any:
+async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any:
     """Run a plan to its end for the verbosities that show statistics."""
     if verbosity == "queryPlanner":
         return None
@@ -92,7 +93,7 @@ async def _execution(request: Request, plan: Any, verbosity: str) -> Any:
     return execution
 
 
-def _finish(request: Request, document: Document) -> Document:
+def _finish(request: Request[Member], document: Document) -> Document:
     """Add what every explain reply ends with."""
     node = request.node
     statistics = document.get("executionStats")
@@ -101,7 +102,7 @@ def _finish(request: Request, document: Document) -> Document:
     command = {
         name: value for name, value in request.body.items() if name not in ("lsid", "$clusterTime")
     }
-    sort_memory = member_of(request).parameters[find.SORT_MEMORY]
+    sort_memory = request.node.parameters[find.SORT_MEMORY]
     if request.command.name in KINDS:
         asked = {request.command.name: request.target, **request.args}
         whole = request.args.get(WHOLE_SHAPE)
@@ -120,7 +121,7 @@ def _finish(request: Request, document: Document) -> Document:
     }
 
 
-def _nothing(request: Request, verbosity: str) -> Document:
+def _nothing(request: Request[Member], verbosity: str) -> Document:
     """Explain a query on a collection that does not exist."""
     document: Document = {
         "queryPlanner": {
@@ -143,7 +144,7 @@ def _nothing(request: Request, verbosity: str) -> Document:
     return document
 
 
-def _plan_find(request: Request, collection: Collection) -> Any:
+def _plan_find(request: Request[Member], collection: Collection) -> Any:
     find.check_options(request.args)
     return find.make_plan(request, collection, bounds_memory=False)[0]
 
@@ -173,14 +174,14 @@ class _CountPlan:
         return document
 
 
-def _plan_count(request: Request, collection: Collection) -> _CountPlan:
+def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
     plan = count_distinct.query_plan(request, collection)
     if count_distinct.is_whole(request):
         plan = whole_count(plan)
     return _CountPlan(plan, request.args)
 
 
-async def explain_aggregate(request: Request, args: Document, verbosity: str) -> Document:
+async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
     """Explain a pipeline: the planner's part, then the stages as they run."""
     from psdb_query.stages.output import MergeStage
     from psdb_shardsvr.commands.queries.aggregation import Aggregation
@@ -219,7 +220,7 @@ _SHARED: Final = ("collation", "hint", "let")
 """Options that a find has as well."""
 
 
-_PLANNERS: Final[dict[str, Callable[[Request, Collection], Any]]] = {
+_PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
     "aggregate": _plan_find,
     "count": _plan_count,
     "delete": explain_writes.plan_delete,

@@ -17,6 +17,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.writes.delete import STATEMENT as DELETE_STATEMENT
 from psdb_shardsvr.commands.writes.update import STATEMENT as UPDATE_STATEMENT
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Execution, Plan, Query, next_records, plan_query
 from psdb_shardsvr.writes import selections, updates
 from psdb_shardsvr.writes.selections import Selection
@@ -140,7 +141,7 @@ class DryRun:
 
 
 def _plan(
-    request: Request, collection: Collection, statement: Document, stage: str, limit: int
+    request: Request[Member], collection: Collection, statement: Document, stage: str, limit: int
 ) -> WritePlan:
     selection = selections.compile_selection(
         request,
@@ -168,26 +169,26 @@ def _plan(
     return WritePlan(plan, stage, selection, update, upsert=bool(statement.get("upsert")))
 
 
-def _single(request: Request, name: str) -> Document:
+def _single(request: Request[Member], name: str) -> Document:
     statements: list[Document] = request.args[name]
     if len(statements) != 1:
         raise MongoError(Code.INVALID_LENGTH, "explained write batches must be of size 1")
     return statements[0]
 
 
-def plan_update(request: Request, collection: Collection) -> WritePlan:
+def plan_update(request: Request[Member], collection: Collection) -> WritePlan:
     """Plan an update command of one statement."""
     statement = UPDATE_STATEMENT.parse(_single(request, "updates"))
     return _plan(request, collection, statement, "UPDATE", 0 if statement.get("multi") else 1)
 
 
-def plan_delete(request: Request, collection: Collection) -> WritePlan:
+def plan_delete(request: Request[Member], collection: Collection) -> WritePlan:
     """Plan a delete command of one statement."""
     statement = DELETE_STATEMENT.parse(_single(request, "deletes"))
     return _plan(request, collection, statement, "DELETE", statement["limit"])
 
 
-def plan_find_and_modify(request: Request, collection: Collection) -> WritePlan:
+def plan_find_and_modify(request: Request[Member], collection: Collection) -> WritePlan:
     """Plan a findAndModify command."""
     args = request.args
     statement = {

@@ -19,8 +19,9 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import Cursor
-from psdb_shardsvr.catalog.collections import find_collection, member_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.commands.targets import find_collection
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
@@ -153,10 +154,10 @@ def check_options(args: Document) -> None:
             )
 
 
-async def find(request: Request) -> Reply:
+async def find(request: Request[Member]) -> Reply:
     """Run a query."""
     args = request.args
-    measurements = buckets.behind(request)
+    measurements = buckets.behind(request.node.collections, request)
     if measurements is not None:
         source = open_find(request, measurements)
         packed = buckets.BucketSource(source, measurements.options["timeseries"])
@@ -165,16 +166,16 @@ async def find(request: Request) -> Reply:
     if collection is not None and collection.is_view:
         from psdb_shardsvr.commands.queries import views
 
-        apply_query_settings(request)
+        apply_query_settings(request.node.settings, request)
         check_options(args)
         return await first_batch(request, views.open_find(request, collection))
-    shows_all = member_of(request).sharding.versions.shows_all(request)
+    shows_all = request.node.sharding.versions.shows_all(request)
     point = _point(request, collection, args) if shows_all else None
     if point is not None:
         request.op.by_id = True
         request.op.returned = len(point)
         return first_reply(request.op, 0, point)
-    apply_query_settings(request)
+    apply_query_settings(request.node.settings, request)
     check_options(args)
     tails = check_tailable(args, collection)
     if tails and request.generic.autocommit is not None:
@@ -192,7 +193,9 @@ async def find(request: Request) -> Reply:
     return await first_batch(request, source)
 
 
-def _point(request: Request, collection: Collection | None, args: Document) -> list[bytes] | None:
+def _point(
+    request: Request[Member], collection: Collection | None, args: Document
+) -> list[bytes] | None:
     """Answer `{_id: value}` by one look-up; None when the query is more than that."""
     spec = args.get("filter")
     if collection is None or not spec or len(spec) != 1:
@@ -206,25 +209,25 @@ def _point(request: Request, collection: Collection | None, args: Document) -> l
         return None
     if collection.is_timeseries:
         return None
-    record = member_of(request).state_of(request.op, collection).by_id(order.key(value))
+    record = request.node.collections.state_of(request.op, collection).by_id(order.key(value))
     return [] if record is None else [record.raw]
 
 
 _POINT_ARGS: Final = frozenset({"find", "filter", "limit", "batchSize", "singleBatch", "skip"})
 
 
-def compile_find(request: Request, collection: Collection | None) -> tuple[Any, ...]:
+def compile_find(request: Request[Member], collection: Collection | None) -> tuple[Any, ...]:
     """Compile a find's parts: context, environment, filter, sorter, projection."""
     args = request.args
-    member = member_of(request)
+    member = request.node
     let = args.get("let")
     collation = args.get("collation")
     if collation is None and collection is not None:
         collation = collection.options.get("collation")
-    context: CompileContext = member.context(
+    context: CompileContext = member.contexts.context(
         collation, let, api_strict=request.generic.api_strict, scripts=True
     )
-    env = member.env(let, request.op)
+    env = member.contexts.env(let, request.op)
     scope = member.sharding.versions.scope(request, request.target)
     if collection is not None and collection.is_timeseries:
         refuse_near(args.get("filter"))
@@ -245,12 +248,12 @@ def compile_find(request: Request, collection: Collection | None) -> tuple[Any, 
     return context, env, chosen, sorter, projection
 
 
-def _compile_only(request: Request) -> None:
+def _compile_only(request: Request[Member]) -> None:
     compile_find(request, None)
 
 
 def make_plan(
-    request: Request, collection: Collection, *, bounds_memory: bool = True
+    request: Request[Member], collection: Collection, *, bounds_memory: bool = True
 ) -> tuple[Any, Projection | None, Env]:
     """Plan a find."""
     args = request.args
@@ -258,10 +261,10 @@ def make_plan(
     if args.get("returnKey"):
         projection = None  # it would be applied to documents, of which only the keys remain
     _sort, hint = split_natural(args.get("sort"), args.get("hint"))
-    member = member_of(request)
+    member = request.node
     plan = plan_query(
         Query(
-            member.state_of(request.op, collection),
+            member.collections.state_of(request.op, collection),
             chosen,
             env,
             sort=sorter,
@@ -279,7 +282,7 @@ def make_plan(
     return plan, projection, env
 
 
-def open_find(request: Request, collection: Collection) -> FindSource:
+def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
     plan, projection, env = make_plan(request, collection)
     show_record_id = request.args.get("showRecordId", False)
@@ -305,7 +308,7 @@ def open_find(request: Request, collection: Collection) -> FindSource:
     ):
         from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
 
-        spilled = SpilledSort(member_of(request), plan.query)
+        spilled = SpilledSort(request.node, plan.query)
     scripts = chosen.scripts
     return FindSource(
         execution,
@@ -317,12 +320,12 @@ def open_find(request: Request, collection: Collection) -> FindSource:
     )
 
 
-def _may_spill(request: Request) -> bool:
-    default = member_of(request).parameters["allowDiskUseByDefault"]
+def _may_spill(request: Request[Member]) -> bool:
+    default = request.node.parameters["allowDiskUseByDefault"]
     return bool(request.args.get("allowDiskUse", default))
 
 
-def _opened(request: Request, plan: Any) -> Any:
+def _opened(request: Request[Member], plan: Any) -> Any:
     execution = plan.open()
     request.op.ran(execution)
     return execution
@@ -332,19 +335,17 @@ def _projected(projection: Projection, env: Env, document: Document) -> Document
     return projection.apply(document, env)
 
 
-def _open_tail(request: Request, collection: Collection) -> TailSource:
+def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
     """Open the source of a tailable cursor; on an empty collection it is at its end at once."""
     _context, env, chosen, _sorter, projection = compile_find(request, collection)
-    source = TailSource(
-        member_of(request), request.op, collection, chosen, env, projection, request.args
-    )
+    source = TailSource(request.node, request.op, collection, chosen, env, projection, request.args)
     source.exhausted = not source.state.count
     return source
 
 
-def _open_log(request: Request, collection: Collection) -> Any:
+def _open_log(request: Request[Member], collection: Collection) -> Any:
     """Open the source of a find on the oplog, which reads the log itself."""
-    args, engine = request.args, member_of(request).engine
+    args, engine = request.args, request.node.engine
     direction = direction_of(args)
     if not direction:
         from psdb_shardsvr.commands.queries import views
@@ -357,7 +358,7 @@ def _open_log(request: Request, collection: Collection) -> Any:
     return OplogSource(scan, engine, chosen, env, projection, args)
 
 
-async def first_batch(request: Request, source: Any) -> RawReply:
+async def first_batch(request: Request[Member], source: Any) -> RawReply:
     """Fetch the first batch; register a cursor when more is left."""
     args = request.args
     size = args.get("batchSize", FIRST_BATCH_COUNT)

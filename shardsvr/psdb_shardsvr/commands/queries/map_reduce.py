@@ -14,13 +14,14 @@ from psdb_server.execution.map_reduce import (
     pipeline_of,
     write_results,
 )
-from psdb_shardsvr.catalog.collections import member_of, not_on_view
+from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
+from psdb_shardsvr.member import Member
 
 
-async def map_reduce(request: Request) -> Reply:
+async def map_reduce(request: Request[Member]) -> Reply:
     """Run the functions and return or write the results."""
-    args, member = request.args, member_of(request)
+    args, member = request.args, request.node
     name = check_collection_name(request.db, request.target)
     output = parse_output(args["out"], request.db)
     scripts = member.scripts()
@@ -28,7 +29,7 @@ async def map_reduce(request: Request) -> Reply:
         raise MongoError(
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
-    collection = member.engine.collection(request.db, name)
+    collection = member.collections.latest(request.op, request.db, name)
     if collection is not None and collection.is_view:
         raise not_on_view(collection)
     options: Document = {
@@ -40,7 +41,7 @@ async def map_reduce(request: Request) -> Reply:
     if output.kind == "inline":
         await job.take_all(source.run())
         return {"results": [one async for batch in job.results() for one in batch]}
-    member.check_writable()
+    member.write_admission.check_primary()
     return await member.write_through(request, lambda: _write(source, job, output))
 
 

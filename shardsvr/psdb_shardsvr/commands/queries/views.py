@@ -10,6 +10,7 @@ from psdb_query.stages.ports import Batch
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
+from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
 _NOT_ON_VIEWS: Final = (
@@ -41,7 +42,7 @@ def _check_options(args: Document) -> None:
         )
 
 
-def open_find(request: Request, view: Collection) -> PipelineSource:
+def open_find(request: Request[Member], view: Collection) -> PipelineSource:
     """Open the source of a find on a view."""
     args = request.args
     _check_options(args)
@@ -61,7 +62,7 @@ def open_find(request: Request, view: Collection) -> PipelineSource:
     return PipelineSource(aggregation.ports, aggregation.run())
 
 
-async def count(request: Request, view: Collection) -> int:
+async def count(request: Request[Member], view: Collection) -> int:
     """Count the documents of a view that a query matches, within skip and limit."""
     args = request.args
     limit = count_limit(args)
@@ -75,12 +76,12 @@ async def count(request: Request, view: Collection) -> int:
     return total
 
 
-async def matching(request: Request, view: Collection) -> Batch:
+async def matching(request: Request[Member], view: Collection) -> Batch:
     """Return the documents of a view that a `query` matches."""
     return await _documents(request, view, [{"$match": request.args.get("query", {})}])
 
 
-async def _documents(request: Request, view: Collection, spec: list[Any]) -> Batch:
+async def _documents(request: Request[Member], view: Collection, spec: list[Any]) -> Batch:
     args = request.args
     options: Document = {key: args[key] for key in ("collation", "hint") if key in args}
     aggregation = Aggregation(request, view.name, spec, options)

@@ -15,8 +15,8 @@ from psdb_server.arguments.fields import Field, FieldSet, is_number
 from psdb_server.arguments.numbers import taken
 from psdb_server.commands.settings_fields import OMIT_IN_FTDC
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.catalog.settings import PARAMETERS
+from psdb_shardsvr.member import Member
 
 NEVER: Final = Timestamp(0, 0)
 """The time of a parameter that nobody set."""
@@ -115,10 +115,10 @@ def _asked(target: Any) -> list[str]:
     return [_parameter(name) for name in names]
 
 
-async def get_cluster_parameter(request: Request) -> Reply:
+async def get_cluster_parameter(request: Request[Member]) -> Reply:
     """Return one parameter, several, or all of them (`"*"`)."""
     names = _asked(request.target)
-    stored = member_of(request).settings.all_parameters()
+    stored = request.node.settings.all_parameters()
     return {
         "clusterParameters": [
             stored.get(name)
@@ -128,13 +128,13 @@ async def get_cluster_parameter(request: Request) -> Reply:
     }
 
 
-async def set_cluster_parameter(request: Request) -> Reply:
+async def set_cluster_parameter(request: Request[Member]) -> Reply:
     """Set one parameter: `{setClusterParameter: {name: {…}}}`."""
     if len(request.target) > 1:
         raise MongoError(
             Code.INVALID_OPTIONS, "setClusterParameter only supports setting exactly one parameter"
         )
-    member = member_of(request)
+    member = request.node
     name, value = next(iter(request.target.items()), ("", {}))
     read = CLUSTER_PARAMETERS[_parameter(name)].read
     if type(value) is not dict:

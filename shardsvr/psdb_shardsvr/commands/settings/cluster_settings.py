@@ -15,8 +15,8 @@ from psdb_server.commands.settings_fields import DEFAULT_CONCERNS, IN_MEMORY, VE
 from psdb_server.commands.settings_fields import WRITE_BLOCK as WRITE_BLOCK_FIELDS
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog import compatibility
-from psdb_shardsvr.catalog.collections import collection_for_write, member_of
 from psdb_shardsvr.catalog.settings import CONCERNS, WRITE_BLOCK
+from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
@@ -27,9 +27,9 @@ _WRITE_FIELDS: Final = ("j", "w", "wtimeout")
 # -- default concerns ----------------------------------------------------------------------------
 
 
-async def get_default_rw_concern(request: Request) -> Reply:
+async def get_default_rw_concern(request: Request[Member]) -> Reply:
     """Tell the defaults in force, and whether somebody set them."""
-    member = member_of(request)
+    member = request.node
     stored = member.settings.get(CONCERNS)
     reply: Document = {
         "defaultReadConcern": stored.get("defaultReadConcern") or {"level": "local"},
@@ -50,9 +50,9 @@ async def get_default_rw_concern(request: Request) -> Reply:
     return reply
 
 
-async def set_default_rw_concern(request: Request) -> Reply:
+async def set_default_rw_concern(request: Request[Member]) -> Reply:
     """Set the read concern or the write concern of commands that name none."""
-    member, args = member_of(request), request.args
+    member, args = request.node, request.args
     if "defaultReadConcern" not in args and "defaultWriteConcern" not in args:
         raise MongoError(
             Code.BAD_VALUE,
@@ -153,9 +153,9 @@ def _check_mode(member: Member, concern: Document) -> None:
 _REASONS: Final = ("ClusterToClusterMigrationInProgress", "DiskUseThresholdExceeded", "Unspecified")
 
 
-async def set_user_write_block_mode(request: Request) -> Reply:
+async def set_user_write_block_mode(request: Request[Member]) -> Reply:
     """Refuse the users' writes from now on (`global: true`), or take them again."""
-    member = member_of(request)
+    member = request.node
     reason = request.args.get("reason", "Unspecified")
     if reason not in _REASONS:
         raise MongoError(
@@ -188,7 +188,7 @@ async def set_user_write_block_mode(request: Request) -> Reply:
 # -- feature compatibility version ---------------------------------------------------------------
 
 
-async def set_feature_compatibility_version(request: Request) -> Reply:
+async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
     """Set the version that the data are said to have."""
     if request.target not in compatibility.VERSIONS:
         raise MongoError(
@@ -203,8 +203,8 @@ async def set_feature_compatibility_version(request: Request) -> Reply:
             "support assistance. Please re-run this command with 'confirm: true' to acknowledge "
             "this and continue with the FCV upgrade.",
         )
-    member = member_of(request)
-    collection = await collection_for_write(member, "admin", compatibility.COLLECTION)
+    member = request.node
+    collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
     with member.engine.unit() as unit:
         unit.put(collection, {"_id": compatibility.IDENTITY, "version": request.target})
         unit.commit()

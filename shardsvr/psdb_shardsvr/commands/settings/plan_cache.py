@@ -13,7 +13,9 @@ from psdb_query.filters import compile_filter
 from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import find_collection, member_of, name_of, not_on_view
+from psdb_shardsvr.catalog.collections import not_on_view
+from psdb_shardsvr.commands.targets import find_collection, name_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.index_filters import clear_filters, filters_of, has_filter, set_filter
 from psdb_shardsvr.planning.plan_cache import cache_of
 from psdb_shardsvr.planning.shapes import Shape, hash_text, key_text, shape_of
@@ -22,7 +24,7 @@ from psdb_store.records.collection import Collection
 _SHAPE_PARTS: Final = ("query", "sort", "projection", "collation")
 
 
-def _parts(request: Request) -> Document:
+def _parts(request: Request[Member]) -> Document:
     """Return what a command says of a shape; a list counts as an object, null as nothing good."""
     parts: Document = {}
     for name in _SHAPE_PARTS:
@@ -40,7 +42,7 @@ def _parts(request: Request) -> Document:
     return parts
 
 
-def _collection(request: Request) -> Collection | None:
+def _collection(request: Request[Member]) -> Collection | None:
     name_of(request)
     collection = find_collection(request)
     if collection is not None and (collection.is_view or collection.is_timeseries):
@@ -48,7 +50,7 @@ def _collection(request: Request) -> Collection | None:
     return collection
 
 
-def _shape(request: Request, collection: Collection) -> Shape | None:
+def _shape(request: Request[Member], collection: Collection) -> Shape | None:
     """Return the shape that a command's fields describe, None for no query at all."""
     args = _parts(request)
     if "query" not in args:
@@ -59,7 +61,7 @@ def _shape(request: Request, collection: Collection) -> Shape | None:
                 )
         return None
     collation = args.get("collation") or collection.options.get("collation")
-    context = member_of(request).context(collation)
+    context = request.node.contexts.context(collation)
     chosen = compile_filter(args["query"], context)
     sorter = compile_sort(args["sort"], context) if args.get("sort") else None
     projection = None
@@ -68,7 +70,7 @@ def _shape(request: Request, collection: Collection) -> Shape | None:
     return shape_of(chosen.tree, sorter, projection, context.collation)
 
 
-async def clear(request: Request) -> Reply:
+async def clear(request: Request[Member]) -> Reply:
     """Forget plans: all of a collection, or those of one shape."""
     collection = _collection(request)
     if collection is not None:
@@ -76,13 +78,13 @@ async def clear(request: Request) -> Reply:
     return {}
 
 
-async def list_filters(request: Request) -> Reply:
+async def list_filters(request: Request[Member]) -> Reply:
     """List a collection's index filters."""
     collection = _collection(request)
     return {"filters": [] if collection is None else filters_of(collection)}
 
 
-async def set_filters(request: Request) -> Reply:
+async def set_filters(request: Request[Member]) -> Reply:
     """Set the indexes that queries of a shape may use."""
     collection = _collection(request)
     if collection is None:
@@ -120,7 +122,7 @@ def _checked_indexes(indexes: Any) -> list[Any]:
     return indexes
 
 
-async def clear_filter(request: Request) -> Reply:
+async def clear_filter(request: Request[Member]) -> Reply:
     """Take the filter of a shape, or all filters, away."""
     collection = _collection(request)
     if collection is not None:

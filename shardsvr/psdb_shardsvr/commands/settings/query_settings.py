@@ -13,7 +13,6 @@ from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.kinds import struct
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
 from psdb_shardsvr.catalog.query_settings import (
     INTERNAL_DATABASES,
     KINDS,
@@ -21,6 +20,7 @@ from psdb_shardsvr.catalog.query_settings import (
     QUERY_SETTINGS,
     namespace_of,
 )
+from psdb_shardsvr.member import Member
 
 _FRAMEWORKS: Final = ("classic", "sbe")
 
@@ -28,7 +28,7 @@ _FRAMEWORKS: Final = ("classic", "sbe")
 # -- what a command is about ---------------------------------------------------------------------
 
 
-def _shape_hash(request: Request) -> tuple[str, Document | None]:
+def _shape_hash(request: Request[Member]) -> tuple[str, Document | None]:
     """Return the hash that a command names or that its query has, and the query."""
     target = request.target
     if type(target) is str:
@@ -138,9 +138,9 @@ def _says_something(value: Any) -> bool:
     return value is not False
 
 
-async def set_query_settings(request: Request) -> Reply:
+async def set_query_settings(request: Request[Member]) -> Reply:
     """Add settings of a query shape, or change those it has field by field."""
-    member = member_of(request)
+    member = request.node
     shape_hash, query = _shape_hash(request)
     given = request.args["settings"]
     if not given:
@@ -177,17 +177,17 @@ def _looks_inside(query: Document) -> bool:
     return any(type(stage) is dict and not NEVER_REJECTED.isdisjoint(stage) for stage in pipeline)
 
 
-async def remove_query_settings(request: Request) -> Reply:
+async def remove_query_settings(request: Request[Member]) -> Reply:
     """Take the settings of a query shape away."""
     shape_hash, _query = _shape_hash(request)
-    rows = member_of(request).settings.query_settings()
+    rows = request.node.settings.query_settings()
     if shape_hash in rows:
         await _keep(request, {name: row for name, row in rows.items() if name != shape_hash})
     return {}
 
 
-async def _keep(request: Request, rows: dict[str, Document]) -> None:
-    member = member_of(request)
+async def _keep(request: Request[Member], rows: dict[str, Document]) -> None:
+    member = request.node
     stored: Document = {
         "clusterParameterTime": member.clock.tick(),
         "settingsArray": list(rows.values()),

@@ -15,7 +15,7 @@ from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.catalog.collections import member_of
+from psdb_shardsvr.member import Member
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 _FIELDS: Final = frozenset({
@@ -26,7 +26,7 @@ _FIELDS: Final = frozenset({
 _KINDS: Final = ("c", "d", "i", "n", "u")
 
 
-async def apply_ops(request: Request) -> Reply:
+async def apply_ops(request: Request[Member]) -> Reply:
     """Apply operations in order, up to the first that fails."""
     operations = request.target
     if type(operations) is not list:
@@ -91,18 +91,18 @@ def _check(operation: Document) -> None:
         raise MongoError(40414, "BSON field 'OplogEntryBase.o' is missing but a required field")
 
 
-def _located(request: Request, operation: Document) -> Document:
+def _located(request: Request[Member], operation: Document) -> Document:
     """Return an operation on documents with the namespace that its collection has by now."""
     uuid = operation.get("ui")
     if uuid is None or operation["op"] == "c":
         return operation
-    collection = member_of(request).engine.catalog.by_uuid.get(bytes(uuid))
+    collection = request.node.collections.by_uuid(request.op, bytes(uuid))
     if collection is None:
         raise MongoError(Code.UNKNOWN_ERROR, "applyOps had one or more errors applying ops")
     return {**operation, "ns": collection.ns}
 
 
-async def _run(request: Request, db: str, command: Document) -> Document:
+async def _run(request: Request[Member], db: str, command: Document) -> Document:
     """Run a command for the client; its error, or that of its only statement, is raised."""
     body = {**command, "$db": db}
     raw = bson_codec.encode(body)
@@ -120,7 +120,7 @@ async def _run(request: Request, db: str, command: Document) -> Document:
 # -- documents -------------------------------------------------------------------------------------
 
 
-async def _insert(request: Request, operation: Document) -> None:
+async def _insert(request: Request[Member], operation: Document) -> None:
     document: Any = operation["o"]
     if "_id" not in document:
         raise _unnamed("insert", operation)
@@ -128,7 +128,7 @@ async def _insert(request: Request, operation: Document) -> None:
     await _put(request, operation["ns"], {"_id": document["_id"]}, document)
 
 
-async def _update(request: Request, operation: Document) -> None:
+async def _update(request: Request[Member], operation: Document) -> None:
     change: Any = operation["o"]
     named: Any = operation.get("o2", change)
     if "_id" not in named:
@@ -141,7 +141,7 @@ async def _update(request: Request, operation: Document) -> None:
         return
     db, _, name = operation["ns"].partition(".")
     while True:  # until nobody else has changed it in between
-        collection = member_of(request).engine.collection(db, name)
+        collection = request.node.collections.latest(request.op, db, name)
         record = None if collection is None else collection.by_id(collection.id_key(named["_id"]))
         old = query if record is None else record.document()
         if record is not None:
@@ -152,7 +152,7 @@ async def _update(request: Request, operation: Document) -> None:
         query = {"_id": named["_id"]}
 
 
-async def _delete(request: Request, operation: Document) -> None:
+async def _delete(request: Request[Member], operation: Document) -> None:
     named: Any = operation["o"]
     if "_id" not in named:
         raise _unnamed("delete", operation)
@@ -162,7 +162,7 @@ async def _delete(request: Request, operation: Document) -> None:
 
 
 async def _put(
-    request: Request, ns: str, query: Document, change: Document, *, upsert: bool = True
+    request: Request[Member], ns: str, query: Document, change: Document, *, upsert: bool = True
 ) -> int:
     db, _, name = ns.partition(".")
     reply = await _run(
@@ -177,9 +177,9 @@ async def _put(
     return int(reply["n"])
 
 
-def _check_there(request: Request, operation: Document) -> None:
+def _check_there(request: Request[Member], operation: Document) -> None:
     db, _, name = operation["ns"].partition(".")
-    if member_of(request).engine.collection(db, name) is None:
+    if request.node.collections.latest(request.op, db, name) is None:
         raise MongoError(
             Code.NAMESPACE_NOT_FOUND,
             "cannot apply insert or update operation on a non-existent namespace "
@@ -225,7 +225,7 @@ def _apply_to_array(old: list[Any], delta: Document) -> list[Any]:
 # -- changes of the catalog ----------------------------------------------------------------------
 
 
-async def _command(request: Request, operation: Document) -> None:
+async def _command(request: Request[Member], operation: Document) -> None:
     change: Any = operation["o"]
     verb = next(iter(change))
     if verb in _NOT_HERE:
@@ -262,7 +262,7 @@ _NOT_HERE: Final = (
     "createIndexes",
     "startIndexBuild",
 )
-_APPLY: Final[dict[str, Callable[[Request, Document], Any]]] = {
+_APPLY: Final[dict[str, Callable[[Request[Member], Document], Any]]] = {
     "c": _command,
     "d": _delete,
     "i": _insert,

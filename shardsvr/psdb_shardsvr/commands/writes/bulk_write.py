@@ -23,6 +23,7 @@ from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.commands.writes import delete as delete_command
 from psdb_shardsvr.commands.writes import update as update_command
 from psdb_shardsvr.commands.writes.insert import check_batch_size
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.writer import Writer, writer_of
 
@@ -73,7 +74,7 @@ _DELETE: Final = FieldSet(
 class _Bulk:
     """One bulkWrite on its way: what to do, what was done."""
 
-    request: Request
+    request: Request[Member]
     namespaces: list[tuple[str, str, Any]]
     writer: Writer
     counts: dict[str, int] = field(
@@ -83,7 +84,7 @@ class _Bulk:
     )
     rows: list[Document] = field(default_factory=list)
 
-    def on(self, index: int) -> tuple[Request, str]:
+    def on(self, index: int) -> tuple[Request[Member], str]:
         """Return a request for the namespace at `index`, and its collection."""
         if type(index) not in (int, Int64) or not 0 <= index < len(self.namespaces):
             raise MongoError(
@@ -99,7 +100,7 @@ class _Bulk:
         return request, name
 
 
-async def bulk_write(request: Request) -> Reply:
+async def bulk_write(request: Request[Member]) -> Reply:
     """Run the operations in order; per-operation results come as a cursor."""
     args = request.args
     operations = [_parsed(operation) for operation in args["ops"]]

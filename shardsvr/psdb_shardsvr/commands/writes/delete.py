@@ -13,9 +13,10 @@ from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import write_error
-from psdb_shardsvr.catalog.collections import check_uuid, name_of
+from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.maintenance import profiler
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import deletes, selections
 from psdb_shardsvr.writes.writer import Writer, writer_of
 
@@ -44,7 +45,7 @@ STATEMENT: Final = FieldSet(
 )
 
 
-async def delete(request: Request) -> Reply:
+async def delete(request: Request[Member]) -> Reply:
     """Run delete statements in order."""
     name = name_of(request)
     statements = [STATEMENT.parse(item) for item in request.args["deletes"]]
@@ -78,14 +79,16 @@ async def delete(request: Request) -> Reply:
 
 
 async def run_statement(
-    request: Request, name: str, statement: Document, writer: Writer, index: int
+    request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> int:
     """Run one checked statement; return how many documents it deleted."""
     earlier = writer.result(index)
     if earlier is not None:
         count: int = earlier["n"]
         return count
-    check_uuid(request, request.db, name)
+    request.node.collections.check_uuid(
+        request.op, request.db, name, request.args.get("collectionUUID")
+    )
     limit = statement["limit"]
     selection = selections.compile_selection(
         request,

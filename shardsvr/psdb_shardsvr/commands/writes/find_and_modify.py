@@ -11,7 +11,8 @@ from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
-from psdb_shardsvr.catalog.collections import name_of
+from psdb_shardsvr.commands.targets import name_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import deletes, selections, updates
 from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.shard_key_change import LEAVING
@@ -40,7 +41,7 @@ def _check(args: Document) -> None:
         raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify arrayFilters and remove=true")
 
 
-async def find_and_modify(request: Request) -> Reply:
+async def find_and_modify(request: Request[Member]) -> Reply:
     """Update or remove one document and return it as it was, or as it became (`new`)."""
     args = request.args
     name = name_of(request)
@@ -108,7 +109,7 @@ def _update_reply(result: UpdateResult, project: Any, *, want_new: bool) -> Docu
 
 
 async def _remove(
-    request: Request,
+    request: Request[Member],
     name: str,
     selection: Selection,
     project: Any,

@@ -9,7 +9,8 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.replies import write_error
-from psdb_shardsvr.catalog.collections import name_of
+from psdb_shardsvr.commands.targets import name_of
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.writer import writer_of
@@ -18,7 +19,7 @@ from psdb_store.records.collection import Collection
 _NULL = 0x0A
 
 
-def raw_documents(request: Request, field: str) -> list[bytes]:
+def raw_documents(request: Request[Member], field: str) -> list[bytes]:
     """Return the raw documents of a command's array, from the body or a document sequence."""
     documents = request.sequences.get(field)
     if documents is not None:
@@ -39,9 +40,9 @@ def check_batch_size(count: int) -> None:
         )
 
 
-async def insert(request: Request) -> Reply:
+async def insert(request: Request[Member]) -> Reply:
     """Insert documents; errors come by index, after the first one only when unordered."""
-    measurements = buckets.behind(request)
+    measurements = buckets.behind(request.node.collections, request)
     if measurements is not None:
         return await _insert_buckets(request, measurements)
     name = name_of(request)
@@ -63,7 +64,7 @@ async def insert(request: Request) -> Reply:
     return reply
 
 
-async def _insert_buckets(request: Request, collection: Collection) -> Reply:
+async def _insert_buckets(request: Request[Member], collection: Collection) -> Reply:
     """Insert the measurements of buckets; the reply counts buckets."""
     raws = raw_documents(request, "documents")
     check_batch_size(len(raws))

@@ -11,9 +11,10 @@ from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import write_error
-from psdb_shardsvr.catalog.collections import check_uuid, name_of
+from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.maintenance import profiler
+from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import selections, updates
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.updates import UpdateResult
@@ -36,7 +37,7 @@ STATEMENT: Final = FieldSet(
 )
 
 
-async def update(request: Request) -> Reply:
+async def update(request: Request[Member]) -> Reply:
     """Run update statements in order."""
     name = name_of(request)
     statements = [STATEMENT.parse(item) for item in request.args["updates"]]
@@ -109,13 +110,15 @@ def check_stages(update: Any) -> None:
 
 
 async def run_statement(
-    request: Request, name: str, statement: Document, writer: Writer, index: int
+    request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> UpdateResult:
     """Run one checked statement, or return what it did the first time."""
     earlier = writer.result(index)
     if earlier is not None:
         return updates.update_from_record(earlier)
-    check_uuid(request, request.db, name)
+    request.node.collections.check_uuid(
+        request.op, request.db, name, request.args.get("collectionUUID")
+    )
     let = request.args.get("let")
     multi = statement.get("multi", False)
     if multi and statement.get("sort"):

@@ -1,0 +1,161 @@
+"""Collection access: every client operation opens its collections here.
+
+The methods take the operation, so that they can apply what depends on it: the collections that its
+transaction has created, its snapshot, and how long it may wait for a lock. Code that reads or
+writes the server's own collections uses the engine or `LocalCatalog` directly.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.operations import Operation
+from psdb_server.parameters import Parameters
+from psdb_shardsvr.catalog.collections import check_writable_name, made_inside, not_on_view
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_shardsvr.core.storage import Storage
+from psdb_store.records.collection import Collection
+from psdb_store.records.states import Committed, State
+
+
+class CollectionAccess:
+    """Opens collections on behalf of client operations.
+
+    Args:
+        check_snapshot: Raises if a snapshot at a cluster time predates a migration of a collection.
+
+    """
+
+    def __init__(
+        self,
+        storage: Storage,
+        catalog: LocalCatalog,
+        parameters: Parameters,
+        check_snapshot: Callable[[Collection, int], None],
+    ) -> None:
+        self._storage = storage
+        self._catalog = catalog
+        self._parameters = parameters
+        self._check_snapshot = check_snapshot
+
+    def get(self, op: Operation, db: str, name: str) -> Collection | None:
+        """Return the collection that a name means to an operation, None when there is none.
+
+        To the commands of a transaction one that it has made itself is there, also when others
+        have made one of that name meanwhile: then its commit will fail.
+        """
+        found = self._storage.engine.collection(db, name)
+        if op.snapshot is not None:
+            made: Collection | None = op.snapshot.made.get(f"{db}.{name}")
+            if made is not None:
+                return made
+            if found is None:
+                self._storage.engine.transactions.check_name(f"{db}.{name}", op.snapshot.view.at)
+        return found
+
+    def state_of(self, op: Operation, collection: Collection) -> State:
+        """Return the state of a collection that an operation reads.
+
+        What is virtual shows the latest only.
+        """
+        if op.snapshot is not None:
+            self._check_snapshot(collection, op.snapshot.view.at)
+            state: State = op.snapshot.state(collection)
+            return state
+        if not op.committed or collection.virtual:
+            return collection
+        return Committed(collection, self._storage.engine.versions)
+
+    def latest(self, op: Operation, db: str, name: str) -> Collection | None:  # noqa: ARG002
+        """Return a collection of the current catalog, ignoring the operation's transaction."""
+        return self._storage.engine.collection(db, name)
+
+    def by_uuid(self, op: Operation, uuid: bytes) -> Collection | None:
+        found = self._storage.engine.catalog.by_uuid.get(uuid)
+        return None if found is None else self.latest(op, found.db, found.name)
+
+    def of_database(self, op: Operation, db: str) -> list[Collection]:  # noqa: ARG002
+        return self._storage.engine.collections(db)
+
+    async def create(self, op: Operation, db: str, name: str, options: Document) -> Collection:  # noqa: ARG002
+        """Create a collection outside a transaction. Raises NamespaceExists (48) if it exists."""
+        return await self._catalog.create(db, name, options)
+
+    async def for_write(self, op: Operation, db: str, name: str) -> Collection:
+        """Return a collection that no catalog change holds, creating it if necessary.
+
+        A collection that a transaction creates is private to it until it commits. The result stays
+        valid until the caller's next `await`.
+        """
+        check_writable_name(db, name)
+        if op.snapshot is not None and f"{db}.{name}" in op.snapshot.made:
+            return made_inside(op, db, name)
+        while True:
+            collection = self._storage.engine.collection(db, name)
+            if collection is None:
+                self._catalog.check_new_name(db, name)
+                if op.snapshot is not None:
+                    return made_inside(op, db, name)
+                await self._catalog.create_quietly(db, name, {})
+            elif collection.is_view:
+                raise not_on_view(collection)
+            elif collection.busy is None:
+                return collection
+            else:
+                await self._until_free(op, collection)
+
+    async def ready(self, op: Operation, db: str, name: str) -> Collection | None:
+        """Return an existing collection once no catalog change holds it, or None."""
+        while True:
+            collection = self.get(op, db, name)
+            if collection is None or collection.busy is None:
+                return collection
+            await self._until_free(op, collection)
+
+    async def _until_free(self, op: Operation, collection: Collection) -> None:
+        """Wait for the catalog change that holds a collection.
+
+        A transaction raises LockTimeout (24) after `maxTransactionLockRequestTimeoutMillis`.
+        """
+        assert collection.busy is not None, "there is something to wait for"
+        limit = self._parameters["maxTransactionLockRequestTimeoutMillis"]
+        if op.snapshot is None or limit < 0:
+            with waiting():
+                await collection.busy
+            return
+        try:
+            async with asyncio.timeout(limit / 1000):
+                await collection.busy
+        except TimeoutError:
+            raise MongoError(
+                Code.LOCK_TIMEOUT,
+                f"Unable to acquire IX lock on '{{Collection : {collection.ns}}}' "
+                f"within {limit}ms.",
+            ) from None
+
+    def check_uuid(self, op: Operation, db: str, name: str, wanted: Any) -> None:
+        """Raise CollectionUUIDMismatch (361) unless `wanted` is None or the UUID."""
+        if wanted is None:
+            return
+        engine = self._storage.engine
+        found = self.latest(op, db, name)
+        if found is not None and not found.is_view and bytes(found.uuid) == bytes(wanted):
+            return
+        actual = next(
+            (c.name for c in engine.collections(db) if bytes(c.uuid) == bytes(wanted)), None
+        )
+        raise MongoError(
+            Code.COLLECTION_UUID_MISMATCH,
+            "Collection UUID does not match that specified",
+            extra={
+                "db": db,
+                "collectionUUID": wanted,
+                "expectedCollection": name,
+                "actualCollection": actual,
+            },
+        )

@@ -1,0 +1,162 @@
+"""The member's own catalog: running catalog changes and opening internal collections."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import nullcontext, suppress
+from typing import Any, Final, TypeVar
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.namespaces import check_new_collection_name
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
+from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.tasks import BackgroundTasks, retrieve_error
+from psdb_store.records.collection import Collection
+
+T = TypeVar("T")
+_LIMITS_SECONDS: Final = 0.1
+"""So often a change that goes on beyond its client's limits is looked at."""
+
+
+class LocalCatalog:
+    """Creates collections and resolves views on the server's own authority.
+
+    An operation of a client opens collections through `CollectionAccess` instead.
+    """
+
+    def __init__(self, storage: Storage, tasks: BackgroundTasks) -> None:
+        self._storage = storage
+        self._tasks = tasks
+
+    async def change(
+        self, change: Coroutine[Any, Any, T], op: Operation | None = None, *, works: bool = False
+    ) -> T:
+        """Carry a catalog change through, also when the client that asked for it goes away.
+
+        Args:
+            change: The change. Its time is spent on waiting for commits.
+            op: Whose limits end it while it waits for transactions, and has not begun.
+            works: Unless it does long work, and itself tells when it is `waiting`.
+
+        """
+        task = self._tasks.detach(change)
+        task.add_done_callback(retrieve_error)
+        try:
+            with nullcontext() if works else waiting():
+                if op is not None:
+                    await self._watch(task, op)
+                return await asyncio.shield(task)
+        finally:
+            del task  # it keeps its error, whose traceback refers to this frame
+
+    async def _watch(self, change: asyncio.Task[Any], op: Operation) -> None:
+        """Return when a change has ended; give it up while it waits, when its client is at a limit.
+
+        What has begun is carried through.
+        """
+        while not change.done():
+            try:
+                await op.watch(change)
+            except MongoError:
+                if change in self._storage.engine.transactions.waiting:
+                    change.cancel()
+                    await asyncio.gather(change, return_exceptions=True)
+                    raise
+                with suppress(TimeoutError, MongoError):
+                    async with asyncio.timeout(_LIMITS_SECONDS):
+                        await asyncio.shield(change)
+
+    def check_database_case(self, db: str) -> None:
+        """Raise 13297 when there is a database whose name differs in case only."""
+        if db in self._storage.engine.catalog.by_name:
+            return
+        lowered = db.lower()
+        for known in self._storage.engine.databases():
+            if known.lower() == lowered:
+                raise MongoError(
+                    Code.DATABASE_DIFFER_CASE,
+                    f"db already exists with different case already have: [{known}] trying to "
+                    f"create [{db}]",
+                )
+
+    async def create(self, db: str, name: str, options: Document) -> Collection:
+        """Create a collection, with the index that a time-series one gets by itself.
+
+        Raises NamespaceExists (48) if it exists.
+        """
+        made = await self.change(self._storage.engine.create_collection(db, name, options))
+        if made.is_timeseries:
+            from psdb_shardsvr.catalog.timeseries import first_index
+            from psdb_store.indexes import specifications
+
+            spec = first_index(options)
+            if spec is not None:
+                spec = specifications.check(spec, options.get("collation"))
+                try:
+                    await self.change(self._storage.engine.create_index(made, spec))
+                except MongoError:
+                    if not made.dropped:
+                        raise  # else it was there, and somebody has dropped it since
+        return made
+
+    async def create_quietly(self, db: str, name: str, options: Document) -> None:
+        """Create a collection; another client may have been first."""
+        try:
+            await self.change(self._storage.engine.create_collection(db, name, options))
+        except MongoError as error:
+            if error.code != Code.NAMESPACE_EXISTS:
+                raise
+
+    def resolve_view(
+        self, db: str, collection: Collection
+    ) -> tuple[str, list[Any], Document | None]:
+        """Follow views down to a collection.
+
+        Returns:
+            The collection's name, the pipeline to put before the caller's, the view's collation.
+
+        Raises:
+            MongoError: 165 when views are nested too deep.
+
+        """
+        pipeline: list[Any] = []
+        collation: Document | None = collection.options.get("collation")
+        current: Collection | None = collection
+        name = collection.name
+        for _ in range(VIEW_DEPTH_MAX):
+            if current is None or not current.is_view:
+                return name, pipeline, collation
+            name = current.options["viewOn"]
+            pipeline = [*current.options.get("pipeline", []), *pipeline]
+            current = self._storage.engine.collection(db, name)
+        raise MongoError(
+            Code.VIEW_DEPTH_LIMIT_EXCEEDED,
+            f"View depth too deep or view cycle detected; maximum depth is {VIEW_DEPTH_MAX}",
+        )
+
+    async def for_write(self, db: str, name: str) -> Collection:
+        """Return an internal collection that no catalog change holds, creating it if necessary.
+
+        The result stays valid until the caller's next `await`.
+        """
+        while True:
+            collection = self._storage.engine.collection(db, name)
+            if collection is None:
+                self.check_new_name(db, name)
+                await self.create_quietly(db, name, {})
+            elif collection.is_view:
+                raise not_on_view(collection)
+            elif collection.busy is None:
+                return collection
+            else:
+                with waiting():
+                    await collection.busy
+
+    def check_new_name(self, db: str, name: str) -> None:
+        """Raise unless a write may implicitly create a collection with this name."""
+        check_new_collection_name(db, name)
+        self.check_database_case(db)

@@ -1,0 +1,64 @@
+"""Resolution of the collection that a command names in its first field."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_server.arguments.namespaces import BUCKETS, check_collection_name
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.collections import not_on_view
+from psdb_shardsvr.member import Member
+from psdb_store.records.collection import Collection
+
+_UUID_PER_STATEMENT: Final = frozenset({"delete", "insert", "update"})
+"""Commands whose statements each fail by themselves for another `collectionUUID`."""
+
+_LEGAL_NAMES_ONLY: Final = frozenset(
+    {"count", "delete", "distinct", "find", "findAndModify", "update"}
+)
+"""Commands that refuse a name no collection may have; to the others there is none."""
+
+
+def name_of(request: Request[Member]) -> str:
+    """Return the checked collection name of the command's first field."""
+    name = check_collection_name(request.db, request.target)
+    if name.startswith(BUCKETS):
+        _check_buckets(request, name)
+    if "$" in name and request.command.name in _LEGAL_NAMES_ONLY:
+        raise MongoError(
+            Code.INVALID_NAMESPACE, f"Invalid collection name specified '{request.db}.{name}'"
+        )
+    if "collectionUUID" in request.args and request.command.name not in _UUID_PER_STATEMENT:
+        request.node.collections.check_uuid(
+            request.op, request.db, name, request.args.get("collectionUUID")
+        )
+    return name
+
+
+def _check_buckets(request: Request[Member], name: str) -> None:
+    """Raise 115 for MongoDB's own collection behind a time-series one: there are no buckets."""
+    db = request.db
+    collection = request.node.storage.engine.collection(db, name.removeprefix(BUCKETS))
+    if collection is not None and collection.is_timeseries:
+        raise MongoError(
+            Code.COMMAND_NOT_SUPPORTED,
+            f"PSDB keeps measurements without buckets: use {collection.ns} instead of {db}.{name}",
+        )
+
+
+def find_collection(request: Request[Member]) -> Collection | None:
+    """Return the collection a command names, None when there is none."""
+    return request.node.collections.get(request.op, request.db, name_of(request))
+
+
+def existing_collection(request: Request[Member]) -> Collection:
+    """Return the collection a command names; 26 when there is none, 166 for a view."""
+    collection = find_collection(request)
+    if collection is None:
+        raise MongoError(
+            Code.NAMESPACE_NOT_FOUND, f"Collection [{request.db}.{request.target}] not found."
+        )
+    if collection.is_view:
+        raise not_on_view(collection)
+    return collection

@@ -1,0 +1,63 @@
+"""Connections from a member to the other servers of its sharded cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_wire.connectors import Connectors, Peer
+from psdb_world.hybrid_clock import HybridClock
+
+
+class ClusterPeers:
+    """One connection pool for each shard and for the config servers.
+
+    Attributes:
+        connect: Creates the client for a connection string; set by the launcher.
+
+    """
+
+    def __init__(self, clock: HybridClock, identity: ShardIdentity) -> None:
+        self._clock = clock
+        self._identity = identity
+        self.connect: Callable[[str], Peer] | None = None
+        self._peers = Connectors(self._connect)
+
+    def peer(self, host: str) -> Peer:
+        """Return the way to another member or the config server."""
+        return self._peers.to(host)
+
+    async def hand_over(self, host: str, command: Document) -> Document:
+        """Run a command of a move on the shard that takes something over; return its reply.
+
+        It hears the time here first: what it notes then is younger than every snapshot that was
+        read here, so that none is read there as if nothing had moved.
+        """
+        time: Document = {"clusterTime": self._clock.now}
+        reply: Document = await self.peer(host).command("admin", {**command, "$clusterTime": time})
+        return reply
+
+    async def close(self) -> None:
+        """Give up the ways to other members."""
+        for peer in self._peers.all():
+            await peer.close()
+
+    def _connect(self, host: str) -> Peer:
+        if self.connect is None:
+            raise MongoError(
+                Code.SHARDING_STATE_NOT_INITIALIZED, "this member cannot reach other members"
+            )
+        return self.connect(host)
+
+    @property
+    def config(self) -> Peer:
+        """The way to the config server."""
+        host = self._identity.config_host
+        if host is None:
+            raise MongoError(
+                Code.SHARDING_STATE_NOT_INITIALIZED,
+                "this shard was not told where its config server is",
+            )
+        return self.peer(host)

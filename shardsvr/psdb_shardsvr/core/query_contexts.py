@@ -1,0 +1,70 @@
+"""The factory for the contexts in which queries are compiled and evaluated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from bson.datetime_ms import DatetimeMS
+from bson.timestamp import Timestamp
+
+from psdb_base.values import Document
+from psdb_query.context import CompileContext, Env, make_env
+from psdb_server.auth.ownership import roles_of
+from psdb_server.dispatch.operations import Operation
+from psdb_world.ports import Random
+
+if TYPE_CHECKING:
+    from psdb_server.execution.scripting import Scripts
+
+
+class QueryContexts:
+    """Creates compile contexts and evaluation environments.
+
+    Args:
+        random: The source of `$rand`.
+        scripts: Returns a JavaScript engine for one operation, or None if scripting is disabled.
+        moment: Returns `$$NOW` and `$$CLUSTER_TIME` for an operation.
+
+    """
+
+    def __init__(
+        self,
+        random: Random,
+        scripts: Callable[[], Scripts | None],
+        moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
+    ) -> None:
+        self._random = random
+        self._scripts = scripts
+        self._moment = moment
+
+    def context(
+        self,
+        collation: Document | None = None,
+        let: Document | None = None,
+        *,
+        api_strict: bool = False,
+        scripts: bool = False,
+    ) -> CompileContext:
+        """Make the compile context of one command, with a script engine if it may call one."""
+        from psdb_query.collation.spec import Collation
+
+        return CompileContext(
+            collation=Collation.parse(collation) if collation else None,
+            variables=frozenset(let or ()),
+            random=self._random.random,
+            api_strict=api_strict,
+            javascript=self._scripts() if scripts else None,
+        )
+
+    def env(self, let: Document | None = None, op: Operation | None = None) -> Env:
+        """Make the environment of one execution; `let` holds expressions over constants.
+
+        All executions of one operation have the same time.
+        """
+        env = make_env(*self._moment(op), user_roles=roles_of(op))
+        if let:
+            from psdb_query.expressions.variables import evaluate_let
+
+            env.update(evaluate_let(let, self.context(), env))
+        return env
