@@ -1,9 +1,9 @@
-"""Every way in which many documents come in, beside another work tree.
+"""Bulk load benchmark: inserts, imports, restores, replication and chunk migration.
 
-    .venv/bin/python bench/bulk.py NAME=TREE
+    .venv/bin/python bench/bulk.py [NAME=CHECKOUT]
 
-TREE has its own `.venv`, and is measured in turns. Results: `bench/bulk.json`, microseconds a
-document that the client waits, and that all processes of the cluster work.
+An optional second checkout, with its own `.venv`, is measured in alternating rounds. Writes the
+elapsed time and the cluster's CPU time, in microseconds per document, to `bench/bulk.json`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from pymongo import InsertOne, WriteConcern
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests")]
 
-from against import processor_seconds  # noqa: E402
+from against import cpu_seconds  # noqa: E402
 
 from e2e.cluster.up import Cluster  # noqa: E402
 
@@ -42,7 +42,7 @@ ROWS = [
 ]
 RESTORE = shutil.which("mongorestore") or shutil.which("mongorestore", path=ROOT / ".tools/bin")
 Load = Callable[[Cluster, Any], Callable[[], Any]]
-"""Gets a collection ready, and returns what is timed."""
+"""Prepares a collection and returns the function to time."""
 
 
 def insert_many(_cluster: Cluster, c: Any) -> Callable[[], Any]:
@@ -67,14 +67,14 @@ def insert_hashed(_cluster: Cluster, c: Any) -> Callable[[], Any]:
 def restore(cluster: Cluster, c: Any) -> Callable[[], Any]:
     path = cluster.dbpath.with_suffix(".bson")
     path.write_bytes(b"".join(map(bson.encode, ROWS)))
-    words = [str(RESTORE), "--uri", cluster.uri, "-d", c.database.name, "-c", c.name, str(path)]
-    return partial(subprocess.run, words, check=True, capture_output=True)
+    command = [str(RESTORE), "--uri", cluster.uri, "-d", c.database.name, "-c", c.name, str(path)]
+    return partial(subprocess.run, command, check=True, capture_output=True)
 
 
 def import_(cluster: Cluster, c: Any) -> Callable[[], Any]:
     path = cluster.dbpath.with_suffix(".jsonl")
     path.write_text("".join(json.dumps(row) + "\n" for row in ROWS))
-    words = [
+    command = [
         cluster.python,
         "-m",
         "psdb",
@@ -88,39 +88,39 @@ def import_(cluster: Cluster, c: Any) -> Callable[[], Any]:
         "--file",
         str(path),
     ]
-    return partial(subprocess.run, words, check=True, capture_output=True, cwd=cluster.checkout)
+    return partial(subprocess.run, command, check=True, capture_output=True, cwd=cluster.checkout)
 
 
 def catch_up(cluster: Cluster, c: Any, noise: int = 0) -> Callable[[], Any]:
-    """Have a secondary miss the documents; it has applied them when all confirm one more."""
+    """Time a secondary's catch-up, which is complete when a later `w: 3` write returns."""
     members = cluster.addresses("rs0")
-    behind = next(one for one in members if one != cluster.primary(members))
+    behind = next(member for member in members if member != cluster.primary(members))
     cluster.signal(behind, signal.SIGSTOP)
     for _ in range(noise):
         c.database.get_collection("noise", write_concern=WriteConcern(2)).insert_one({})
     c.with_options(write_concern=WriteConcern(2)).insert_many(ROWS[1:])
 
-    def come_back() -> None:
+    def resume() -> None:
         cluster.signal(behind, signal.SIGCONT)
         c.with_options(write_concern=WriteConcern(3)).insert_one(ROWS[0])
 
-    return come_back
+    return resume
 
 
-def sync_files(cluster: Cluster, c: Any) -> Callable[[], Any]:
-    """Have a secondary miss more than the log keeps, so that it gets the data files."""
-    time.sleep(10)  # so long a primary keeps the log behind the files that it has sent last
-    come_back = catch_up(cluster, c, noise=300)  # more than it sends without an answer
+def initial_sync(cluster: Cluster, c: Any) -> Callable[[], Any]:
+    """Time an initial sync, forced by letting a secondary fall behind the start of the log."""
+    time.sleep(10)  # the primary retains the log this long after sending a snapshot
+    resume = catch_up(cluster, c, noise=300)  # more than the primary's in-flight window
     c.database.client.admin.command("fsync")
 
     def installed() -> int:
         return sum(log.read_text().count(INSTALLING) for log in cluster.dbpath.glob("*.log"))
 
-    def by_files(before: int = installed()) -> None:
-        come_back()
-        assert installed() > before, "it came another way"
+    def resume_from_snapshot(before: int = installed()) -> None:
+        resume()
+        assert installed() > before, "the member caught up from the log"
 
-    return by_files
+    return resume_from_snapshot
 
 
 def migrate(_cluster: Cluster, c: Any) -> Callable[[], Any]:
@@ -139,21 +139,21 @@ LOADS: dict[tuple[str, ...], dict[str, Load]] = {
         "`psdb import`": import_,
         **({"`mongorestore`": restore} if RESTORE else {}),
     },
-    ("--replset", "rs0", "--replicas", "3"): {"a member catches up": catch_up},
-    ("--replset", "rs0", "--replicas", "3", "--oplogSize", "1"): {"initial sync": sync_files},
-    # The migration is first: after the hashed load it takes several times as long.
-    ("--shards", "2"): {"a migration": migrate, "`insert_many`, hashed": insert_hashed},
+    ("--replset", "rs0", "--replicas", "3"): {"secondary catch-up": catch_up},
+    ("--replset", "rs0", "--replicas", "3", "--oplogSize", "1"): {"initial sync": initial_sync},
+    # The migration runs first, because it takes several times as long after the hashed load.
+    ("--shards", "2"): {"chunk migration": migrate, "`insert_many`, hashed": insert_hashed},
 }
 
 
 def measure(cluster: Cluster, load: Load) -> tuple[float, float]:
-    """Return the microseconds a document that were waited, and worked."""
+    """Return the elapsed and CPU microseconds per document."""
     client, pids = cluster.client(), cluster.tree()
     c = client.bench.c
     work = load(cluster, c)
-    began, worked = time.perf_counter(), sum(map(processor_seconds, pids))
+    began, cpu_before = time.perf_counter(), sum(map(cpu_seconds, pids))
     work()
-    seconds = time.perf_counter() - began, sum(map(processor_seconds, pids)) - worked
+    seconds = time.perf_counter() - began, sum(map(cpu_seconds, pids)) - cpu_before
     assert c.count_documents({}) == DOCUMENTS
     client.drop_database("bench")
     client.close()
@@ -161,29 +161,28 @@ def measure(cluster: Cluster, load: Load) -> tuple[float, float]:
 
 
 def main() -> None:
-    """Measure in turns, and write the medians."""
-    trees = {"PSDB": str(ROOT)} | dict(one.split("=") for one in sys.argv[1:])
+    trees = {"PSDB": str(ROOT)} | dict(word.split("=") for word in sys.argv[1:])
     found: dict[str, dict[str, list[float]]] = {}
     for flags, loads in LOADS.items():
         with ExitStack() as stack:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             clusters = [
                 stack.enter_context(
                     Cluster(
-                        folder / name,
-                        *(one.format(folder / name) for one in flags),
+                        directory / name,
+                        *(flag.format(directory / name) for flag in flags),
                         checkout=Path(tree),
                     )
                 )
                 for name, tree in trees.items()
             ]
-            for what, load in loads.items():
-                rounds = [[measure(one, load) for one in clusters] for _ in range(ROUNDS)]
-                found[what] = {
+            for title, load in loads.items():
+                rounds = [[measure(cluster, load) for cluster in clusters] for _ in range(ROUNDS)]
+                found[title] = {
                     name: [round(statistics.median(times), 1) for times in zip(*seen, strict=True)]
                     for name, seen in zip(trees, zip(*rounds, strict=True), strict=True)
                 }
-                print(what, found[what], flush=True)
+                print(title, found[title], flush=True)
     RESULTS.write_text(json.dumps(found, indent=1) + "\n")
 
 

@@ -1,4 +1,4 @@
-"""Line charts as SVG text, for the pages in docs/ (no library: a few dozen lines of markup)."""
+"""SVG line charts for the manual."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 WIDTH, HEIGHT = 720, 400
 LEFT, RIGHT, TOP, BOTTOM = 70, 170, 40, 50
-COLOURS = ("#2b6cb0", "#c05621", "#2f855a", "#6b46c1", "#b83280", "#718096", "#975a16", "#2c7a7b")
+COLORS = ("#2b6cb0", "#c05621", "#2f855a", "#6b46c1", "#b83280", "#718096", "#975a16", "#2c7a7b")
 Series = dict[str, list[tuple[float, float]]]
 
 
@@ -25,7 +25,7 @@ def _ticks(low: float, high: float, *, log: bool) -> list[float]:
 
 
 class _Axis:
-    """Maps values of one axis to places of the picture."""
+    """Maps the values of one axis to pixel coordinates."""
 
     def __init__(self, values: list[float], start: float, end: float, *, log: bool) -> None:
         self.log = log
@@ -95,22 +95,21 @@ def line_chart(
 
 
 def _legend(series: Series, x_axis: _Axis, y_axis: _Axis) -> list[str]:
-    """Draw the lines and their names."""
+    """Draw the lines and the legend."""
     parts = []
     for number, (name, points) in enumerate(series.items()):
-        colour = COLOURS[number % len(COLOURS)]
+        color = COLORS[number % len(COLORS)]
         places = [(x_axis.place(x), y_axis.place(y)) for x, y in points]
         line = " ".join(f"{x:.1f},{y:.1f}" for x, y in places)
-        parts.append(f'<polyline points="{line}" fill="none" stroke="{colour}" stroke-width="2"/>')
-        parts += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{colour}"/>' for x, y in places]
+        parts.append(f'<polyline points="{line}" fill="none" stroke="{color}" stroke-width="2"/>')
+        parts += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{color}"/>' for x, y in places]
         y = TOP + 14 + 18 * number
         start = WIDTH - RIGHT + 12
-        parts.append(f'<path d="M{start} {y - 4}h18" stroke="{colour}" stroke-width="2"/>')
+        parts.append(f'<path d="M{start} {y - 4}h18" stroke="{color}" stroke-width="2"/>')
         parts.append(f'<text x="{start + 24}" y="{y}">{escape(name)}</text>')
     return parts
 
 
 def write(path: Path, svg: str) -> None:
-    """Save a picture."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(svg, encoding="utf-8")

@@ -1,8 +1,8 @@
-"""What a second process gives, where one is the limit and the clients have little to do.
+"""Multi-core benchmark: the throughput gained from a second member or router.
 
     .venv/bin/python bench/cores.py
 
-Results: `bench/cores.json`, requests a second with one process and with two.
+Writes the requests per second with one process and with two to `bench/cores.json`.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ def merging(c: Any) -> Any:
     return c.find_one(sort={"_id": 1}, skip=1000)
 
 
-def looking_up(c: Any) -> Any:
+def lookup(c: Any) -> Any:
     return c.find_one({"_id": 1})
 
 
 def rate(uri: str, work: Work) -> float:
-    """Return the requests a second of all clients."""
+    """Return the total requests per second of all clients."""
 
     def client(_: int) -> int:
         count = 0
@@ -57,14 +57,13 @@ def rate(uri: str, work: Work) -> float:
         return sum(pool.map(client, range(CLIENTS))) / (time.monotonic() - began)
 
 
-def in_turns(uris: list[str], work: Work) -> list[int]:
-    """Return the median rate of each connection string."""
+def median_rates(uris: list[str], work: Work) -> list[int]:
+    """Return the median rate for each connection string, measured in alternating rounds."""
     rounds = [[rate(uri, work) for uri in uris] for _ in range(ROUNDS)]
     return [round(statistics.median(rates)) for rates in zip(*rounds, strict=True)]
 
 
 def fill(uri: str) -> None:
-    """Store what is read."""
     with MongoClient(uri) as client:
         if client.is_mongos:
             client.admin.command("shardCollection", "bench.c", key={"_id": "hashed"})
@@ -72,19 +71,18 @@ def fill(uri: str) -> None:
 
 
 def main() -> None:
-    """Measure, and write the results."""
     found = {}
-    with tempfile.TemporaryDirectory() as folder:
-        with Cluster(Path(folder, "set"), "--replset", "rs0", "--replicas", "2") as made:
-            fill(made.uri)
-            uris = [made.uri, f"{made.uri}&readPreference=nearest&localThresholdMS=1000"]
-            found["members: `$group` of 10,000"] = in_turns(uris, grouping)
+    with tempfile.TemporaryDirectory() as directory:
+        with Cluster(Path(directory, "set"), "--replset", "rs0", "--replicas", "2") as cluster:
+            fill(cluster.uri)
+            uris = [cluster.uri, f"{cluster.uri}&readPreference=nearest&localThresholdMS=1000"]
+            found["members: `$group` of 10,000"] = median_rates(uris, grouping)
         flags = ("--shards", "2", "--routers", "2", "--sharedPort", "0")
-        with Cluster(Path(folder, "routed"), *flags) as made:
-            fill(made.uri)
-            uris = [made.uri.partition(",")[0], made.read_shared_uri()]
-            found["routers: merging 1,000"] = in_turns(uris, merging)
-            found["routers: `find_one`"] = in_turns(uris, looking_up)
+        with Cluster(Path(directory, "routed"), *flags) as cluster:
+            fill(cluster.uri)
+            uris = [cluster.uri.partition(",")[0], cluster.read_shared_uri()]
+            found["routers: merging 1,000"] = median_rates(uris, merging)
+            found["routers: `find_one`"] = median_rates(uris, lookup)
     RESULTS.write_text(json.dumps(found, indent=1) + "\n")
     print(found)
 

@@ -1,10 +1,10 @@
-"""Microseconds a document of a scan, for twenty typical filters and for projections.
+"""Collection scan benchmark for typical filters and projections.
 
-    .venv/bin/python bench/filters.py [NAME=TREE]
+    .venv/bin/python bench/filters.py [NAME=CHECKOUT]
 
-TREE is another work tree with its own `.venv`, measured in turns. A filter is counted with, and a
-projection is read without decoding, so that the client has little to do. Each figure is the median
-of the rounds. Results: `bench/filters.json`.
+An optional second checkout, with its own `.venv`, is measured in alternating rounds. To minimize
+the client's share, filters run as counts and projections are read without decoding. Writes the
+median microseconds per document to `bench/filters.json`.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ PROJECTIONS: dict[str, dict[str, Any]] = {
 
 
 def make_documents() -> list[dict[str, Any]]:
-    """Documents of the usual size, all fields of one type."""
+    """Return documents of a typical size in which each field has a single type."""
     return [
         {
             "_id": IDS[i],
@@ -95,15 +95,14 @@ def project(c: Any, spec: dict[str, Any]) -> int:
 
 
 def main() -> None:
-    """Measure in turns, and write the medians."""
-    trees = {"PSDB": str(ROOT)} | dict(one.split("=") for one in sys.argv[1:])
+    trees = {"PSDB": str(ROOT)} | dict(word.split("=") for word in sys.argv[1:])
     scans = [(name, count, spec) for name, spec in FILTERS.items()]
     scans += [(f"{name} (projection)", project, spec) for name, spec in PROJECTIONS.items()]
     found = {}
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         servers = [
-            stack.enter_context(Server.up(folder / name, tree=Path(tree)))
+            stack.enter_context(Server.up(directory / name, tree=Path(tree)))
             for name, tree in trees.items()
         ]
         collections = [Side(server.port).db.c for server in servers]

@@ -1,8 +1,9 @@
-"""What a million documents cost: memory, the time of a start, and of loading them.
+"""Footprint benchmark: memory, load time and startup time with one million documents.
 
-    .venv/bin/python bench/footprint.py [NAME=TREE]
+    .venv/bin/python bench/footprint.py [NAME=CHECKOUT]
 
-TREE is another work tree with its own `.venv`, measured in turns. Results: `bench/footprint.json`.
+An optional second checkout, with its own `.venv`, is measured in alternating steps. Writes
+`bench/footprint.json`.
 """
 
 from __future__ import annotations
@@ -30,23 +31,25 @@ STARTS = 5
 RETURN_SECONDS = 25
 
 
-class Tree:
-    """One program's server, and all that was measured of it."""
+class Checkout:
+    """The server of one checkout, and its measurements."""
 
     def __init__(self, server: Server) -> None:
         self.server = server
         self.side = Side(server.port)
-        self.seen: dict[str, list[float]] = {}
+        self.samples: dict[str, list[float]] = {}
         self.empty = server.resident_bytes()
 
-    def note(self, name: str, value: float) -> None:
-        self.seen.setdefault(name, []).append(value)
+    def record(self, name: str, value: float) -> None:
+        self.samples.setdefault(name, []).append(value)
 
     def connect(self) -> None:
         clients = [RawClient(("127.0.0.1", self.server.port)) for _ in range(CONNECTIONS)]
         for client in clients:
             client.command({"hello": 1, "$db": "admin"})
-        self.note("bytes a connection", (self.server.resident_bytes() - self.empty) / CONNECTIONS)
+        self.record(
+            "bytes per connection", (self.server.resident_bytes() - self.empty) / CONNECTIONS
+        )
         for client in clients:
             client.close()
 
@@ -55,64 +58,67 @@ class Tree:
             {"_id": n, "k": n * 7919 % 100_003, "name": f"customer {n:07}"}
             for n in range(first, first + BATCH)
         ]
-        self.note("µs to insert one", timed(lambda: self.side.db.c.insert_many(rows), 1) / BATCH)
+        self.record(
+            "µs per loaded document", timed(lambda: self.side.db.c.insert_many(rows), 1) / BATCH
+        )
 
     def restart(self, name: str) -> None:
         self.side.client.admin.command("fsync")
         self.side.client.close()
         self.server.stop()
-        self.note(name, timed(self.server.start, 1) / 1e6)
+        self.record(name, timed(self.server.start, 1) / 1e6)
         self.side = Side(self.server.port)
 
     def index(self) -> None:
-        """Read all documents in, then build an index."""
+        """Load all documents into the cache, then build an index."""
         for _ in self.side.db.c.find_raw_batches(batch_size=1000):
             pass
         full = self.server.resident_bytes()
-        self.note("bytes a document", (full - self.empty) / DOCUMENTS)
-        self.note("s to build an index", timed(lambda: self.side.db.c.create_index("k"), 1) / 1e6)
-        self.note("bytes an index entry", (self.server.resident_bytes() - full) / DOCUMENTS)
+        self.record("bytes per document", (full - self.empty) / DOCUMENTS)
+        self.record(
+            "seconds to build an index", timed(lambda: self.side.db.c.create_index("k"), 1) / 1e6
+        )
+        self.record("bytes per index entry", (self.server.resident_bytes() - full) / DOCUMENTS)
 
     def drop(self) -> None:
-        """Read all documents in again, drop them, and give their memory time to go."""
+        """Load all documents into the cache, drop them, and measure the memory that remains."""
         for _ in self.side.db.c.find_raw_batches(batch_size=1000):
             pass
         full = self.server.resident_bytes()
         self.side.db.c.drop()
         time.sleep(RETURN_SECONDS)
         left = self.server.resident_bytes() - self.empty
-        self.note("% of the memory left after a drop", 100 * left / (full - self.empty))
+        self.record("% of memory retained after a drop", 100 * left / (full - self.empty))
 
 
-def measure(trees: list[Tree]) -> None:
-    """Take all of them through each step in turns."""
+def measure(trees: list[Checkout]) -> None:
+    """Run each step on all checkouts before the next step."""
     for tree in trees:
         tree.connect()
     for first in range(0, DOCUMENTS, BATCH):
         for tree in trees:
             tree.load(first)
     for tree in trees * STARTS:
-        tree.restart("s to start")
+        tree.restart("seconds to start")
     for tree in trees:
         tree.index()
     for tree in trees * STARTS:
-        tree.restart("s to start with the index")
+        tree.restart("seconds to start with the index")
     for tree in trees:
         tree.drop()
 
 
 def main() -> None:
-    """Measure, and write the medians."""
-    paths = {"PSDB": str(ROOT)} | dict(one.split("=") for one in sys.argv[1:])
+    paths = {"PSDB": str(ROOT)} | dict(word.split("=") for word in sys.argv[1:])
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         trees = {
-            name: Tree(stack.enter_context(Server.up(folder / name, tree=Path(path))))
+            name: Checkout(stack.enter_context(Server.up(directory / name, tree=Path(path))))
             for name, path in paths.items()
         }
         measure(list(trees.values()))
     found = {
-        name: {row: round(statistics.median(values), 1) for row, values in tree.seen.items()}
+        name: {row: round(statistics.median(values), 1) for row, values in tree.samples.items()}
         for name, tree in trees.items()
     }
     RESULTS.write_text(json.dumps(found, indent=1) + "\n")

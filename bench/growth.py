@@ -1,8 +1,8 @@
-"""What ten times the documents, collections and connections cost one process.
+"""Growth benchmark: one process with ten times the documents, collections or connections.
 
     .venv/bin/python bench/growth.py && .venv/bin/python bench/scale.py --page
 
-Results: `bench/growth.json`.
+Writes `bench/growth.json`.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ RESULTS = Path(__file__).with_suffix(".json")
 Figures = dict[str, float]
 
 
-def least(work: Callable[[], Any], count: int = 1) -> float:
-    """Return the microseconds of a call, in the best of three rounds."""
+def best_of_three(work: Callable[[], Any], count: int = 1) -> float:
+    """Return the microseconds per call in the best of three rounds."""
     return min(timed(work, count) for _ in range(3))
 
 
 def documents(_server: Server, side: Side, count: int) -> Figures:
-    """Load a collection and scan it; microseconds a document."""
+    """Load and scan a collection. Return microseconds per document."""
     c = side.db.many
     rows = [{"_id": n, "k": n % 1000, "n": n * 7 % 9973, "name": f"user {n}"} for n in range(count)]
     group = [{"$group": {"_id": "$k", "n": {"$sum": "$n"}}}]
@@ -39,20 +39,22 @@ def documents(_server: Server, side: Side, count: int) -> Figures:
     found = {
         "load": timed(lambda: c.insert_many(rows), 1),
         "first scan": timed(lambda: list(c.find(wanted)), 1),
-        "scan, two fields": least(lambda: list(c.find(wanted))),
-        "a loop in Python": least(lambda: [r for r in rows if r["k"] == 5 and r["n"] > 9000]),
-        "$group": least(lambda: list(c.aggregate(group))),
-        "top 10": least(lambda: list(c.find().sort("n", -1).limit(10))),
+        "scan, two fields": best_of_three(lambda: list(c.find(wanted))),
+        "a loop in Python": best_of_three(
+            lambda: [r for r in rows if r["k"] == 5 and r["n"] > 9000]
+        ),
+        "$group": best_of_three(lambda: list(c.aggregate(group))),
+        "top 10": best_of_three(lambda: list(c.find().sort("n", -1).limit(10))),
     }
     return {name: value / count for name, value in found.items()}
 
 
 def collections(_server: Server, side: Side, count: int) -> Figures:
-    """Make collections of one document; microseconds a collection."""
+    """Create one-document collections. Return microseconds per collection."""
     names = iter(range(count))
     return {
         "create": timed(lambda: side.db[f"c{next(names)}"].insert_one({}), count),
-        "list": least(side.db.list_collection_names) / count,
+        "list": best_of_three(side.db.list_collection_names) / count,
     }
 
 
@@ -60,7 +62,7 @@ _OPEN: list[RawClient] = []
 
 
 def connections(server: Server, _side: Side, count: int) -> Figures:
-    """Open connections and leave them open; microseconds a connection."""
+    """Open connections and keep them open. Return microseconds per connection."""
 
     def connect() -> None:
         _OPEN.append(RawClient(("127.0.0.1", server.port)))
@@ -70,21 +72,22 @@ def connections(server: Server, _side: Side, count: int) -> Figures:
 
 
 def measure(grow: Callable[[Server, Side, int], Figures], count: int) -> Figures:
-    """Grow a new server; add what single requests take then, and the memory for each thing."""
-    with tempfile.TemporaryDirectory() as folder, Server.up(Path(folder, "data")) as server:
+    """Grow a new server, then measure its request latency and its memory per item."""
+    with tempfile.TemporaryDirectory() as directory, Server.up(Path(directory, "data")) as server:
         side = Side(server.port)
         side.fill()
         before = server.resident_bytes()
         found = grow(server, side, count)
         side.client.admin.command("fsync")
-        found |= {name: least(getattr(side, name), 300) for name in ("find_one", "insert_one")}
+        found |= {
+            name: best_of_three(getattr(side, name), 300) for name in ("find_one", "insert_one")
+        }
         found["bytes"] = (server.resident_bytes() - before) / count
         side.client.close()
     return {name: round(value, 2 if value < 100 else None) for name, value in found.items()}
 
 
 def main() -> None:
-    """Measure, and write the results."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 4096), most))
     found = {

@@ -1,8 +1,8 @@
-"""What users cost: a login, and requests of one who has logged in beside those of nobody.
+"""Authentication benchmark: the cost of a login, and request latency with and without `--auth`.
 
     .venv/bin/python bench/logins.py
 
-Results: `bench/logins.json`.
+Writes `bench/logins.json`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ USER = {"username": "ada", "password": "of the bench"}
 
 
 def login_ms(server: Server) -> float:
-    """Return the loop's processor time for a client that comes, logs in, pings and goes."""
+    """Return the server's CPU milliseconds per client that connects, authenticates and pings."""
     assert server.process is not None
     used = Path(f"/proc/{server.process.pid}/schedstat")
     before = int(used.read_text().split()[0])
@@ -39,11 +39,10 @@ def login_ms(server: Server) -> float:
 
 
 def main() -> None:
-    """Measure, and write the results."""
     with (
-        tempfile.TemporaryDirectory() as folder,
-        Server.up(Path(folder, "open")) as plain,
-        Server.up(Path(folder, "closed"), "--auth") as closed,
+        tempfile.TemporaryDirectory() as directory,
+        Server.up(Path(directory, "open")) as plain,
+        Server.up(Path(directory, "closed"), "--auth") as closed,
     ):
         with MongoClient(closed.uri) as first:
             first.admin.command("createUser", "ada", pwd=USER["password"], roles=["root"])

@@ -1,11 +1,10 @@
-"""Runs `psdb` and notes each turn of its event loop that takes long.
+"""Event loop profiler: runs `psdb` and records every stall of its event loop.
 
     python bench/loop_probe.py FILE shardsvr --dbpath …
 
-A timer of a millisecond looks how much of the thread's CPU time, and of the time on the wall, went
-by since it came last: what is more than that is what others did to the loop. A line of FILE is one
-such turn: when (monotonic seconds), its milliseconds on CPU and wall, and where a second thread
-saw the loop while it lasted.
+A one-millisecond timer measures the CPU and wall-clock time since its last run. Each stall is one
+JSON line in FILE, with its monotonic time, its duration, and stack samples taken by a second
+thread.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from typing import Any, Final, TextIO
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 PERIOD: Final = 0.001
-LONG: Final = 0.010
-"""Shorter turns are not worth a line."""
-LOOK_AFTER: Final = 0.020
+STALL: Final = 0.010
+"""Stalls shorter than this many seconds are not recorded."""
+SAMPLE_AFTER: Final = 0.020
 
 
 class Probe:
-    """Watches the loop that it is started in."""
+    """Records the stalls of the event loop that starts it."""
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
@@ -41,16 +40,15 @@ class Probe:
         self._thread = threading.get_ident()
 
     def start(self) -> None:
-        """Begin to watch."""
         self._at, self._cpu = time.monotonic(), time.thread_time()
         gc.callbacks.append(self._on_gc)
-        threading.Thread(target=self._look, daemon=True).start()
+        threading.Thread(target=self._sample_stack, daemon=True).start()
         asyncio.get_running_loop().call_later(PERIOD, self._tick)
 
     def _tick(self) -> None:
         now, cpu = time.monotonic(), time.thread_time()
         wall, used = now - self._at - PERIOD, cpu - self._cpu
-        if used > LONG or wall > 2 * LONG:
+        if used > STALL or wall > 2 * STALL:
             line = {
                 "at": now,
                 "cpu": round(used * 1000, 1),
@@ -70,11 +68,11 @@ class Probe:
         else:
             self._collected += time.thread_time() - self._collecting
 
-    def _look(self) -> None:
-        """See what the loop is at when it has not come round for a while."""
+    def _sample_stack(self) -> None:
+        """Sample the event loop's stack while the timer is overdue."""
         while True:
-            time.sleep(LOOK_AFTER / 2)
-            if time.monotonic() - self._at > LOOK_AFTER and len(self._seen) < 5:
+            time.sleep(SAMPLE_AFTER / 2)
+            if time.monotonic() - self._at > SAMPLE_AFTER and len(self._seen) < 5:
                 frame = sys._current_frames().get(self._thread)  # noqa: SLF001
                 stack = traceback.extract_stack(frame)[-8:]
                 self._seen.append(
@@ -86,7 +84,6 @@ class Probe:
 
 
 def main() -> int:
-    """Run what the command line asks for."""
     import uvloop
 
     sys.path.insert(0, str(ROOT))

@@ -1,15 +1,14 @@
-"""Memory that comes back, and what looking for it costs.
+"""Memory benchmark: leaks after large and failing commands, and garbage collection pauses.
 
     .venv/bin/python bench/memory.py [--rounds 16] [--documents 1000000]
 
-First `psdb up` whose clients send much, fail, and clean up after themselves: in each round four of
-them send commands of 8 MB that succeed and fail, leave cursors open and drop what they made; a
-checkpoint follows. The server's resident memory is noted a moment after each round, and a minute
-after the last. Then another one with many documents: the longest collection of garbage while they
-come in and are used (`loop_probe`), in time of the processor.
+In each round, four clients send 8 MB commands to `psdb up`, some of which fail. They leave cursors
+open and drop their data, and a checkpoint follows. Resident memory is sampled after each round and
+one minute after the last. A second server then loads many documents under `loop_probe`, to find the
+longest garbage collection pause in CPU time.
 
-Results: `bench/memory.json`. Ends with 1 when memory grew from the fourth round on or stays high,
-or a collection held the loop up.
+Writes `bench/memory.json`. Exits with 1 if memory grows after the fourth round or stays high, or if
+a pause is too long.
 """
 
 from __future__ import annotations
@@ -32,9 +31,9 @@ from support.servers import Server  # noqa: E402
 
 RESULTS: Final = ROOT / "bench" / "memory.json"
 STEADY_ROUND: Final = 4
-"""From here on memory must not grow."""
+"""Memory must not grow after this round."""
 GROWTH_MIB: Final = 32
-"""So much is given back to the system at once."""
+"""Tolerated growth: memory is returned to the system in steps of this size."""
 REST_MIB_MAX: Final = 350
 COLLECTION_MS_MAX: Final = 50
 PAUSE_SECONDS: Final = 3.0
@@ -42,8 +41,8 @@ BATCH: Final = 10_000
 
 
 def rounds(count: int, size: int, rest: float) -> dict[str, Any]:
-    """Return the resident MiB at the start, after each round, and after a rest."""
-    with tempfile.TemporaryDirectory() as folder, Server.up(Path(folder) / "data") as server:
+    """Return the resident MiB at startup, after each round, and after an idle period."""
+    with tempfile.TemporaryDirectory() as directory, Server.up(Path(directory) / "data") as server:
 
         def resident() -> int:
             return round(server.resident_bytes() / 2**20)
@@ -61,11 +60,11 @@ def rounds(count: int, size: int, rest: float) -> dict[str, Any]:
 
 
 def collections(documents: int) -> dict[str, Any]:
-    """Return the longest collection while so many documents come in, and while they are used."""
-    with tempfile.TemporaryDirectory() as folder:
-        turns = Path(folder) / "turns"
-        server = Server.up(Path(folder) / "data")
-        server.program = (str(ROOT / "bench/loop_probe.py"), str(turns))
+    """Return the longest garbage collection pause while loading and while using the documents."""
+    with tempfile.TemporaryDirectory() as directory:
+        stalls = Path(directory) / "stalls"
+        server = Server.up(Path(directory) / "data")
+        server.program = (str(ROOT / "bench/loop_probe.py"), str(stalls))
         with server, MongoClient[dict[str, Any]](server.uri) as client:
             things, began = client.bench.things, time.monotonic()
             for first in range(0, documents, BATCH):
@@ -75,7 +74,7 @@ def collections(documents: int) -> dict[str, Any]:
                 things.update_one({"_id": number}, {"$inc": {"n": 1}})
                 things.find_one({"_id": number})
             used = time.monotonic()
-        rows = [json.loads(line) for line in turns.read_text(encoding="utf-8").splitlines()]
+        rows = [json.loads(line) for line in stalls.read_text(encoding="utf-8").splitlines()]
 
     def longest(since: float, until: float) -> float:
         return max((row["gc"] for row in rows if since < row["at"] < until), default=0.0)
@@ -88,12 +87,15 @@ def collections(documents: int) -> dict[str, Any]:
 
 
 def main() -> int:
-    """Measure and judge."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--rounds", type=int, default=16)
-    parser.add_argument("--megabytes", type=float, default=8.0, help="of the large commands")
-    parser.add_argument("--rest", type=float, default=60.0, help="seconds to wait after the last")
-    parser.add_argument("--documents", type=int, default=1_000_000, help="0 to leave that part out")
+    parser.add_argument("--megabytes", type=float, default=8.0, help="size of the large commands")
+    parser.add_argument(
+        "--rest", type=float, default=60.0, help="idle seconds after the last round"
+    )
+    parser.add_argument(
+        "--documents", type=int, default=1_000_000, help="0 skips the GC measurement"
+    )
     options = parser.parse_args()
     results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
     wrong = False

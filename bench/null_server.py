@@ -1,11 +1,11 @@
-"""The floor for a MongoDB server in Python: it answers OP_MSG with canned replies.
+"""Null server: answers every message with a canned reply, as a baseline for the benchmarks.
 
-Run as `python bench/null_server.py PORT`; with port 0 it prints the port it got. It reads no
-more of a message than its length, its id and the first element's name, so what a real server
-needs above its times is what commands cost. With `--times` behind the port its replies tell the
-cluster's time, as those of a router or a member of a set must; drivers then send it back. With
-`--sync FILE` an insert waits for the disk, as cheaply as can be: 400 bytes go over those of a file
-that is there, and are synced.
+    python bench/null_server.py PORT [--times] [--sync FILE]
+
+It prints the port that it listens on, and parses only a message's length, request ID and command
+name. With `--times`, replies include a cluster time, which drivers then send back as they do to a
+router or a replica set. With `--sync`, each insert overwrites 400 bytes of a preallocated file and
+flushes them, which is the cheapest possible durable write.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _CURSOR = bson.encode(
 )
 _INSERTED = bson.encode({"n": 1, "ok": 1.0})
 
-# The element after the type byte: names end in a zero byte, so none is a prefix of another.
+# Replies by command name, which is the name of the body's first element.
 _REPLIES = {
     b"aggregate": _CURSOR,
     b"find": _CURSOR,
@@ -78,17 +78,14 @@ def _op_reply(response_to: int, body: bytes) -> bytes:
 
 
 class NullProtocol(asyncio.Protocol):
-    """One connection."""
-
     def __init__(self) -> None:
         self._held = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport."""
         self._transport = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Answer every whole message."""
+        """Answer every complete message."""
         if self._held:
             data = self._held + data
         position = 0
@@ -110,7 +107,7 @@ class NullProtocol(asyncio.Protocol):
 
 
 class SyncingProtocol(NullProtocol):
-    """One connection, whose inserts wait for the disk."""
+    """A connection whose inserts wait for a disk flush."""
 
     line, lines = b"x" * 400, 2500
     places = cycle(range(0, len(line) * lines, len(line)))
@@ -118,7 +115,7 @@ class SyncingProtocol(NullProtocol):
 
     @classmethod
     def open(cls, path: Path) -> None:
-        """Make the file, in small pieces: Linux makes large folios of large ones, slow to sync."""
+        """Preallocate in small writes: large ones make Linux use large folios, slow to flush."""
         cls.descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         for _ in range(cls.lines):
             os.write(cls.descriptor, cls.line)

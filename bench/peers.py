@@ -1,9 +1,9 @@
-"""Servers that are running on this machine, side by side: twelve operations, and sixteen clients.
+"""Compares running servers on twelve operations and on throughput with sixteen clients.
 
     python bench/peers.py NAME=PORT ...
 
-All have to take the PyMongo that runs this. A server that keeps no documents is left out where they
-are needed. Results: `bench/peers.json`, microseconds a call, and requests a second.
+All servers must accept the installed PyMongo version. The read benchmarks skip a server that stores
+no documents, such as the null server. Writes `bench/peers.json`.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ ROUNDS = 40
 CLIENTS = 16
 LOADS = 13
 SECONDS = 2.0
-LOAD = "16 clients, requests a second"
-Seen = dict[str, dict[str, list[float]]]
+LOAD = "16 clients, requests per second"
+Samples = dict[str, dict[str, list[float]]]
 
 
 def modify(side: Side) -> None:
@@ -43,9 +43,9 @@ CALLS: dict[str, tuple[Callable[[Side], Any], int]] = {
     "`find_one_and_update`": (modify, 50),
     "`insert_many` of 1,000": (Side.insert_many, 1),
 }
-"""With the calls in a round."""
+"""Each operation with its number of calls per round."""
 READS: dict[str, Callable[[Any], Any]] = {
-    "find 20 by an index": lambda c: list(c.find({"shelf": 7})),
+    "indexed find of 20": lambda c: list(c.find({"shelf": 7})),
     "count by two fields": lambda c: c.count_documents(
         {"title": {"$regex": "7$"}, "size.pages": {"$lt": 400}}
     ),
@@ -86,7 +86,7 @@ READS: dict[str, Callable[[Any], Any]] = {
 
 
 def fill(side: Side) -> bool:
-    """Store what is read; tell whether the server has kept it."""
+    """Load the test data, and return whether the server stored it."""
     side.client.drop_database(side.db)
     side.fill()
     side.db.books.create_index("shelf")
@@ -106,13 +106,13 @@ def fill(side: Side) -> bool:
 
 
 def change_some(side: Side, number: int) -> None:
-    """Write all over the collection, so that no scan finds it as the one before has left it."""
+    """Update documents throughout the collection, so that scans cannot reuse cached results."""
     for n in range(number, DOCUMENTS, 100):
         side.db.books.update_one({"_id": n}, {"$inc": {"price": 1}})
 
 
-def one_of_many(port: int) -> int:
-    """Find and insert by turns; return how many requests were answered."""
+def load_client(port: int) -> int:
+    """Alternate finds and inserts, and return the number of completed requests."""
     side, count = Side(port), 0
     side.find_one()
     end = time.monotonic() + SECONDS
@@ -124,32 +124,33 @@ def one_of_many(port: int) -> int:
     return count
 
 
-def one_client(sides: dict[str, Side], seen: Seen) -> None:
-    """Time each operation on all servers in turns."""
-    keeping = {name: side for name, side in sides.items() if fill(side)}
+def measure_latency(sides: dict[str, Side], samples: Samples) -> None:
+    """Time each operation on all servers, in alternating rounds."""
+    storing = {name: side for name, side in sides.items() if fill(side)}
     for number in range(ROUNDS):
         for row, (call, count) in CALLS.items():
             for name, side in sides.items():
-                seen[row][name].append(timed(partial(call, side), count))
-        for side in keeping.values():
+                samples[row][name].append(timed(partial(call, side), count))
+        for side in storing.values():
             change_some(side, number)
         for row, read in READS.items():
-            for name, side in keeping.items():
-                seen[row][name].append(timed(partial(read, side.db.books), 1))
+            for name, side in storing.items():
+                samples[row][name].append(timed(partial(read, side.db.books), 1))
 
 
 def main() -> None:
-    """Measure in turns, and write the medians."""
     ports = {name: int(port) for name, _, port in (one.rpartition("=") for one in sys.argv[1:])}
-    seen: Seen = defaultdict(lambda: defaultdict(list))
+    samples: Samples = defaultdict(lambda: defaultdict(list))
     with multiprocessing.Pool(CLIENTS) as pool:
-        one_client({name: Side(port) for name, port in ports.items()}, seen)
-        for _ in range(LOADS):  # last, when a JVM has compiled what it runs
+        measure_latency({name: Side(port) for name, port in ports.items()}, samples)
+        for _ in range(LOADS):  # runs last, when a JVM has warmed up
             for name, port in ports.items():
-                seen[LOAD][name].append(sum(pool.map(one_of_many, [port] * CLIENTS, 1)) / SECONDS)
+                samples[LOAD][name].append(
+                    sum(pool.map(load_client, [port] * CLIENTS, 1)) / SECONDS
+                )
     found = {
         row: {name: round(statistics.median(values)) for name, values in servers.items()}
-        for row, servers in seen.items()
+        for row, servers in samples.items()
     }
     RESULTS.write_text(json.dumps(found, indent=1) + "\n")
     for row, servers in found.items():

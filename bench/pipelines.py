@@ -1,12 +1,11 @@
-"""Twenty pipelines over 100,000 decoded documents, against plain Python loops in the same run.
-
-Each ratio is the median over rounds in which both are timed one after the other, so that a
-noisy machine is noisy for both. The pipelines that mongomock knows are timed on it too, over
-`MOCKED` documents; it is no dependency of PSDB, but fetched by pip into `.cache/mongomock` when
-it is first needed (without a network that part is left out, and the results say so). Results:
-`bench/pipelines.json` and a table on stdout.
+"""Aggregation engine benchmark: twenty pipelines against equivalent Python loops and mongomock.
 
     python bench/pipelines.py [--quick] [--rounds N] [--no-mongomock]
+
+The pipelines run on 100,000 decoded documents, without a server. Each ratio is the median over
+rounds that time both implementations back to back. mongomock runs on `MOCKED` documents. It is not
+a dependency: pip installs it into `.cache/mongomock` on first use, and that part is skipped if the
+installation fails. Writes `bench/pipelines.json`.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ MOCK = "mongomock==4.3.0"
 
 @dataclass(frozen=True)
 class Bench:
-    """One pipeline and the loop that does the same."""
+    """A pipeline and its equivalent in plain Python."""
 
     name: str
     pipeline: list[Doc]
@@ -217,7 +216,7 @@ BENCHES = [
     Bench("group by two keys", [
         {"$group": {"_id": {"s": "$status", "q": "$quantity"}, "t": {"$sum": "$amount"}}}],
           two_keys),
-    Bench("average, least, greatest", [
+    Bench("avg, min, max", [
         {"$group": {"_id": "$status", "a": {"$avg": "$price"}, "l": {"$min": "$price"},
                     "g": {"$max": "$price"}}}], statistics_by_status),
     Bench("group by a nested field", [
@@ -254,10 +253,9 @@ BENCHES = [
 
 
 class BenchWorld(World):
-    """A server that does nothing at its checkpoints."""
+    """A pipeline environment that never yields to the event loop."""
 
-    async def checkpoint(self, documents: int) -> None:
-        """Return at once."""
+    async def checkpoint(self, documents: int) -> None: ...
 
 
 def runner(bench: Bench, batches: list[list[Doc]]) -> Callable[[], None]:
@@ -296,19 +294,28 @@ def measure(bench: Bench, docs: list[Doc], rounds: int) -> Doc:
 
 
 def load_mongomock() -> Any:
-    """Import mongomock, fetched first if need be; None where it cannot be had."""
-    folder = ROOT / ".cache" / "mongomock"
-    if not folder.exists():
-        print(f"fetching {MOCK} into {folder}")
-        command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder), MOCK]
+    """Import mongomock, installing it if necessary. Return None if it is unavailable."""
+    directory = ROOT / ".cache" / "mongomock"
+    if not directory.exists():
+        print(f"fetching {MOCK} into {directory}")
+        command = [
+            sys.executable,
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--target",
+            str(directory),
+            MOCK,
+        ]
         if subprocess.run(command, check=False).returncode:
             return None
-    sys.path.append(str(folder))  # behind PSDB's own libraries
+    sys.path.append(str(directory))  # appended, so that PSDB's own dependencies take precedence
     return importlib.import_module("mongomock")
 
 
 def measure_mongomock(mongomock: Any, bench: Bench, docs: list[Doc]) -> Doc:
-    """Time a pipeline on mongomock and here, both over the same few documents."""
+    """Time a pipeline on mongomock and on PSDB's engine, over the same documents."""
     database = mongomock.MongoClient().db
     database.c.insert_many([dict(doc) for doc in docs])
     database.customers.insert_many([dict(doc) for doc in CUSTOMERS])
@@ -334,10 +341,9 @@ def shown(name: str, found: Doc) -> str:
 
 
 def main() -> None:
-    """Measure all and write the results."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--quick", action="store_true", help="3 rounds over a fifth of it all")
+    parser.add_argument("--quick", action="store_true", help="3 rounds on a fifth of the data")
     parser.add_argument("--no-mongomock", action="store_true")
     options = parser.parse_args()
     share = 5 if options.quick else 1

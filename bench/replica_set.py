@@ -1,12 +1,11 @@
-"""Replica sets: writes on one and on three members, and how long failovers take.
+"""Replica set benchmark: write throughput on one and three members, and the failover chart.
 
-    .venv/bin/python bench/replica_set.py            the writes, then the picture
-    .venv/bin/python bench/replica_set.py --picture  the picture alone
+    .venv/bin/python bench/replica_set.py            measure, then draw the chart
+    .venv/bin/python bench/replica_set.py --picture  only draw the chart
 
-Every write waits for the disks of a majority. Rounds of one member and of three alternate, so that
-a noisy machine is noisy for both; figures are medians of rounds, ratios are within this run. The
-null server answers with canned replies: it is the floor for a server in Python. Results:
-`bench/replica_set.json`. The picture is drawn from `docs/failovers.jsonl`, which soaks add to.
+The deployments and the null server are measured in alternating rounds, so machine noise affects
+them equally. Writes the medians to `bench/replica_set.json`. The chart shows
+`bench/failovers.jsonl`, to which `make soak` appends.
 """
 
 from __future__ import annotations
@@ -34,13 +33,13 @@ ROUNDS = 3
 SECONDS = 1.5
 CLIENTS = (1, 8, 32)
 BATCH = 1000
-RECORD = ROOT / "docs" / "failovers.jsonl"
-PICTURE = ROOT / "docs" / "failovers.svg"
+RECORD = ROOT / "bench" / "failovers.jsonl"
+PICTURE = ROOT / "docs" / "pictures" / "failovers.svg"
 RESULTS = ROOT / "bench" / "replica_set.json"
 
 
 def rate(uri: str, clients: int) -> float:
-    """Return inserts a second of so many clients, each waiting for its answers."""
+    """Return the total inserts per second of concurrent synchronous clients."""
     connected = [MongoClient[dict[str, Any]](uri) for _ in range(clients)]
     for client in connected:
         client.bench.c.insert_one({"n": 0})
@@ -64,7 +63,7 @@ def rate(uri: str, clients: int) -> float:
 
 
 def batch_rate(uri: str) -> float:
-    """Return documents a second of one client that inserts them by the thousand."""
+    """Return the documents per second of one client that inserts in batches."""
     with MongoClient[dict[str, Any]](uri) as client:
         collection = client.bench.batches
         end, count = time.perf_counter() + SECONDS, 0
@@ -75,12 +74,12 @@ def batch_rate(uri: str) -> float:
 
 
 def measure() -> dict[str, dict[str, float]]:
-    """Return documents a second by kind of write and by what took them."""
+    """Return documents per second by workload and deployment."""
     found: dict[str, dict[str, list[float]]] = {}
     null, port = start_null()
-    with tempfile.TemporaryDirectory() as folder:
-        one = Cluster(Path(folder) / "one", "--replset", "one")
-        three = Cluster(Path(folder) / "three", "--replset", "three", "--replicas", "3")
+    with tempfile.TemporaryDirectory() as directory:
+        one = Cluster(Path(directory) / "one", "--replset", "one")
+        three = Cluster(Path(directory) / "three", "--replset", "three", "--replicas", "3")
         with one, three:
             sides = {
                 "null server": f"mongodb://127.0.0.1:{port}/",
@@ -113,14 +112,12 @@ def show(results: dict[str, dict[str, float]]) -> None:
         )
 
 
-# -- the picture ---------------------------------------------------------------------------------
-
 WIDTH, LEFT, ROW, TOP = 720, 190, 44, 40
 SECONDS_MAX = 8.0
 
 
 def picture(rows: list[dict[str, Any]]) -> str:
-    """Draw each failover as a dot on the line of its kind, and the median as a bar."""
+    """Draw one row per kind of fault, with a dot for each failover and a bar for the median."""
     kinds: dict[str, list[float]] = {}
     for row in rows:
         kinds.setdefault(row["kind"], []).append(row["seconds"])
@@ -136,7 +133,7 @@ def picture(rows: list[dict[str, Any]]) -> str:
     parts = [
         opening,
         f'<rect width="{WIDTH}" height="{height}" fill="white"/>',
-        '<text x="10" y="20" font-weight="bold">Seconds without a successful fresh write</text>',
+        '<text x="10" y="20" font-weight="bold">Seconds until a new write succeeds</text>',
     ]
     for second in range(int(SECONDS_MAX) + 1):
         parts.append(
@@ -163,9 +160,8 @@ def picture(rows: list[dict[str, Any]]) -> str:
 
 
 def main() -> None:
-    """Do what the command line asks for."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--picture", action="store_true", help="draw the picture alone")
+    parser.add_argument("--picture", action="store_true", help="only draw the chart")
     options = parser.parse_args()
     if not options.picture:
         results = measure()

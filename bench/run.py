@@ -1,12 +1,10 @@
-"""PSDB against a null server: what the server costs on top of the driver and the socket.
+"""Latency benchmark (`make bench`): PSDB's overhead on top of the driver and the socket.
 
-The null server (`bench/null_server.py`) answers OP_MSG with canned replies on the same event
-loop library; it is the floor for a server in Python. Short rounds of the two alternate, so that
-a noisy machine is noisy for both; each figure is the median of the rounds' means, and each ratio
-is between figures of the same run. Results: `bench/results.json` and a table on stdout.
+The baseline is `bench/null_server.py`, which sends canned replies from the same event loop library.
+The two servers are measured in short alternating rounds, so machine noise affects them equally.
+Each figure is the median of the round means. Writes `bench/results.json`.
 
-`--against PATH` compares this work tree with another one instead, say that of the last release, and
-tells how sure the difference is (`bench/against.py`):
+`--against PATH` compares this checkout with another one instead (see `bench/against.py`):
 
     git worktree add --detach /tmp/old COMMIT && make -C /tmp/old install
     .venv/bin/python bench/run.py --against /tmp/old
@@ -65,7 +63,7 @@ def start_null(*flags: str) -> tuple[subprocess.Popen[bytes], int]:
 
 
 def measure(null: Side, psdb: Side, name: str, count: int, rounds: int) -> dict[str, float]:
-    """Alternate rounds of an operation on both sides."""
+    """Time an operation on both servers, in alternating rounds."""
     figures: dict[str, list[float]] = {"null": [], "psdb": []}
     for side in (null, psdb):
         timed(getattr(side, name), count)
@@ -76,9 +74,9 @@ def measure(null: Side, psdb: Side, name: str, count: int, rounds: int) -> dict[
     return {"null_us": null_us, "psdb_us": psdb_us, "ratio": psdb_us / null_us}
 
 
-def measure_on_disk(null: Side, psdb: Side, folder: Path, rounds: int) -> dict[str, float]:
-    """Time single inserts; a null server that syncs tells what of them is the disk's."""
-    process, port = start_null("--sync", str(folder / "null"))
+def measure_on_disk(null: Side, psdb: Side, directory: Path, rounds: int) -> dict[str, float]:
+    """Time single inserts. A null server that flushes isolates the disk's share."""
+    process, port = start_null("--sync", str(directory / "null"))
     try:
         sides = null, Side(port), psdb
         seen = [[timed(side.insert_one, 100) for side in sides] for _ in range(rounds)]
@@ -122,10 +120,10 @@ def measure_scan(psdb: Side) -> dict[str, float]:
     return {"psdb_ms": best * 1000, "documents_per_second": SCAN_DOCUMENTS / best}
 
 
-def measure_disk(folder: Path) -> dict[str, float]:
-    """Time what an insert_one waits for on this disk: append 400 bytes and fdatasync."""
+def measure_disk(directory: Path) -> dict[str, float]:
+    """Time a 400-byte append followed by fdatasync."""
     microseconds = []
-    with (folder / "disk").open("ab", buffering=0) as file:
+    with (directory / "disk").open("ab", buffering=0) as file:
         for _ in range(500):
             begin = time.perf_counter()
             file.write(b"x" * 400)
@@ -134,8 +132,8 @@ def measure_disk(folder: Path) -> dict[str, float]:
     return {"fdatasync_us": statistics.median(microseconds)}
 
 
-def measure_start(folder: Path) -> dict[str, float]:
-    """Time from process start to the first answered ping, and resident memory then."""
+def measure_start(directory: Path) -> dict[str, float]:
+    """Measure the time from process start to the first ping reply, and the resident memory."""
     import socket
 
     seconds, resident = [], 0
@@ -143,8 +141,8 @@ def measure_start(folder: Path) -> dict[str, float]:
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             port = probe.getsockname()[1]
-        server = Server.up(folder / f"start{number}", port=port)
-        log = (folder / "start.log").open("ab")
+        server = Server.up(directory / f"start{number}", port=port)
+        log = (directory / "start.log").open("ab")
         begin = time.perf_counter()
         server.process = subprocess.Popen(
             [
@@ -171,7 +169,7 @@ def measure_start(folder: Path) -> dict[str, float]:
 
 
 def answers(port: int) -> bool:
-    """Send one ping by hand; tell whether it is answered."""
+    """Return whether the server answers a ping sent without a driver."""
     import socket
 
     from psdb_base import bson_codec
@@ -186,34 +184,26 @@ def answers(port: int) -> bool:
 
 
 def main() -> None:
-    """Run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int)
-    parser.add_argument("--against", type=Path, metavar="PATH", help="another work tree, installed")
-    parser.add_argument("--save", action="store_true", help="keep that in bench/against.json")
+    parser.add_argument("--against", type=Path, metavar="PATH", help="another installed checkout")
     options = parser.parse_args()
     if options.against is not None:
         import against
 
-        found = against.compare(options.against.resolve(), ROOT, options.rounds or against.ROUNDS)
-        if options.save:
-            ratios = {
-                name: {what: round(one.value, 2) for what, one in row.items()}
-                for name, row in found.items()
-            }
-            (ROOT / "bench/against.json").write_text(json.dumps(ratios, indent=1) + "\n")
+        against.compare(options.against.resolve(), ROOT, options.rounds or against.ROUNDS)
         return
     rounds = options.rounds or ROUNDS
     results: dict[str, dict[str, float]] = {}
     version = ".".join(platform.python_version_tuple()[:2])
     machine = f"{os.cpu_count()} cores, {platform.system()}, CPython {version}"
     with tempfile.TemporaryDirectory(dir=ROOT) as name:
-        folder = Path(name)
-        results["start"] = measure_start(folder)
-        results["disk"] = measure_disk(folder)
+        directory = Path(name)
+        results["start"] = measure_start(directory)
+        results["disk"] = measure_disk(directory)
         process, null_port = start_null()
         try:
-            with Server.up(folder / "data") as server:
+            with Server.up(directory / "data") as server:
                 null, psdb = Side(null_port), Side(server.port)
                 psdb.fill()
                 for operation, count in (
@@ -223,7 +213,7 @@ def main() -> None:
                     ("insert_5000", 1),
                 ):
                     results[operation] = measure(null, psdb, operation, count, rounds)
-                results["insert_one"] = measure_on_disk(null, psdb, folder, rounds)
+                results["insert_one"] = measure_on_disk(null, psdb, directory, rounds)
                 results["filtered_scan"] = measure_scan(psdb)
             if MEMORY.is_dir():
                 results["insert_in_memory"] = measure_in_memory(null, rounds)

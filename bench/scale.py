@@ -1,8 +1,7 @@
-"""How a sharded cluster scales: routing's cost, chunks, scatter-gather, load up to saturation.
+"""Sharding benchmark: routing overhead, chunk count, scatter-gather queries and saturation.
 
-Real processes with their data on this disk, driven through pymongo by processes of their own. All
-figures of one run are from one machine, router, shards and load sharing its cores; compare
-figures of the same run only. Writes `bench/scale.json`, `docs/scale.md` and its pictures.
+Servers and clients are separate processes that share one machine, so compare figures only within a
+run. Writes `bench/scale.json`, `docs/reference/scale.md` and its charts.
 """
 
 from __future__ import annotations
@@ -40,15 +39,17 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 class Cluster:
-    """One config server, some shards of one member, some routers."""
+    """A cluster of one config server, single-member shards and routers."""
 
-    def __init__(self, folder: Path, shards: int, routers: int = 1) -> None:
-        self.config = Server(["configsvr", "--dbpath", str(folder / "config")], folder / "config")
+    def __init__(self, directory: Path, shards: int, routers: int = 1) -> None:
+        self.config = Server(
+            ["configsvr", "--dbpath", str(directory / "config")], directory / "config"
+        )
         self.shards = [
-            Server(["shardsvr", "--dbpath", str(folder / f"s{n}")], folder / f"s{n}")
+            Server(["shardsvr", "--dbpath", str(directory / f"s{n}")], directory / f"s{n}")
             for n in range(shards)
         ]
-        self._folder = folder
+        self._directory = directory
         self._router_count = routers
         self.routers: list[Server] = []
         self.client: MongoClient[Any]
@@ -57,7 +58,7 @@ class Cluster:
         for server in (self.config, *self.shards):
             server.start()
         for number in range(self._router_count):
-            path = self._folder / f"router{number}"
+            path = self._directory / f"router{number}"
             router = Server(["router", "--configdb", f"127.0.0.1:{self.config.port}"], path)
             router.start()
             self.routers.append(router)
@@ -76,7 +77,7 @@ class Cluster:
         return [router.port for router in self.routers]
 
     def cpu_seconds(self) -> dict[str, float]:
-        """CPU time used so far, of the routers and of the shards."""
+        """Return the total CPU time of the routers and of the shards."""
         return {
             "router": sum(_cpu(server) for server in self.routers),
             "shards": sum(_cpu(server) for server in self.shards),
@@ -105,30 +106,30 @@ def mean_us(work: Callable[[int], Any], count: int, rounds: int = 5) -> float:
     """Median over rounds of the mean microseconds of a call."""
     work(-1)
     figures = []
-    for turn in range(rounds):
+    for round_number in range(rounds):
         begin = time.perf_counter()
         for number in range(count):
-            work(turn * count + number)
+            work(round_number * count + number)
         figures.append((time.perf_counter() - begin) / count * 1e6)
     return statistics.median(figures)
 
 
 @contextmanager
 def cluster(shards: int, routers: int = 1) -> Iterator[Cluster]:
-    """Run a cluster in a folder of its own."""
+    """Run a cluster in a temporary directory."""
     with (
         tempfile.TemporaryDirectory(dir=ROOT) as name,
-        Cluster(Path(name), shards, routers) as made,
+        Cluster(Path(name), shards, routers) as deployment,
     ):
-        yield made
+        yield deployment
 
 
 def routed_against_direct() -> dict[str, Any]:
-    """Point operations through the router, and straight to the shard that holds the document."""
+    """Time point operations through the router and directly on the shard."""
     figures: dict[str, Any] = {}
-    with cluster(1) as made:
-        routed = made.fill("points", {"_id": "hashed"})
-        direct = MongoClient("127.0.0.1", made.shards[0].port).scale.plain
+    with cluster(1) as deployment:
+        routed = deployment.fill("points", {"_id": "hashed"})
+        direct = MongoClient("127.0.0.1", deployment.shards[0].port).scale.plain
         direct.insert_many({"_id": n, "v": n % 100, "pad": PAD} for n in range(DOCUMENTS))
         operations: dict[str, Callable[[Any], Callable[[int], Any]]] = {
             "find_one": lambda c: lambda n: c.find_one({"_id": n % DOCUMENTS}),
@@ -138,9 +139,9 @@ def routed_against_direct() -> dict[str, Any]:
             "insert_one": lambda c: lambda n: c.insert_one({"_id": f"{c.name}{n}", "pad": PAD}),
         }
         for name, make in operations.items():
-            before = made.cpu_seconds()
+            before = deployment.cpu_seconds()
             through = mean_us(make(routed), 300)
-            after = made.cpu_seconds()
+            after = deployment.cpu_seconds()
             calls = 5 * 300 + 1
             straight = mean_us(make(direct), 300)
             figures[name] = {
@@ -154,49 +155,51 @@ def routed_against_direct() -> dict[str, Any]:
 
 
 def by_chunks(counts: tuple[int, ...]) -> dict[str, dict[str, float]]:
-    """Cost by the number of chunks: reads, catalog changes, what a router learns of them.
+    """Time reads, splits, migrations and routing refreshes by the number of chunks.
 
-    All collections are in one cluster, and their turns alternate.
+    All collections are in one cluster and are measured in alternating rounds.
     """
     figures: dict[str, dict[str, float]] = {}
-    with cluster(2) as made:
-        made.client.admin.command("balancerStop")
+    with cluster(2) as deployment:
+        deployment.client.admin.command("balancerStop")
         for count in counts:
             begin = time.perf_counter()
-            made.client.admin.command(
+            deployment.client.admin.command(
                 "shardCollection", f"scale.c{count}", key={"k": "hashed"}, numInitialChunks=count
             )
             figures[str(count)] = {"create_ms": (time.perf_counter() - begin) * 1000}
-            collection = made.fill(f"c{count}", {"k": "hashed"})
-            uuid = made.client.config.collections.find_one(f"scale.c{count}")["uuid"]
-            held = made.client.config.chunks.count_documents({"uuid": uuid})
+            collection = deployment.fill(f"c{count}", {"k": "hashed"})
+            uuid = deployment.client.config.collections.find_one(f"scale.c{count}")["uuid"]
+            held = deployment.client.config.chunks.count_documents({"uuid": uuid})
             assert held == count, f"{held} chunks, wanted {count}"
             figures[str(count)]["find_us"] = mean_us(
                 lambda n, c=collection: c.find_one({"k": n % DOCUMENTS}), 300
             )
         rows: dict[str, list[tuple[float, ...]]] = {str(count): [] for count in counts}
-        for turn in range(MOVES):
+        for round_number in range(MOVES):
             for name, found in rows.items():
-                found.append(_change(made, f"c{name}", turn))
+                found.append(_change(deployment, f"c{name}", round_number))
         for name, found in rows.items():
             for at, part in enumerate(("split_ms", "move_ms", "refresh_ms")):
                 figures[name][part] = statistics.median(one[at] for one in found)
     return figures
 
 
-def _change(made: Cluster, name: str, turn: int) -> tuple[float, ...]:
-    """Split a chunk, move the upper part, find a document: milliseconds of each."""
-    ns, admin = f"scale.{name}", made.client.admin
-    uuid = made.client.config.collections.find_one(ns)["uuid"]
-    last = next(made.client.config.chunks.find({"uuid": uuid}).sort("min", -1).limit(1))
-    middle = {"k": Int64(2**63 - (2**50 >> turn))}
+def _change(deployment: Cluster, name: str, round_number: int) -> tuple[float, ...]:
+    """Return the milliseconds to split a chunk, move its upper half, and run the next find."""
+    ns, admin = f"scale.{name}", deployment.client.admin
+    uuid = deployment.client.config.collections.find_one(ns)["uuid"]
+    last = next(deployment.client.config.chunks.find({"uuid": uuid}).sort("min", -1).limit(1))
+    middle = {"k": Int64(2**63 - (2**50 >> round_number))}
     to = {"s0": "s1", "s1": "s0"}[last["shard"]]
     times = [time.perf_counter()]
     admin.command("split", ns, middle=middle)
     times.append(time.perf_counter())
     admin.command("moveRange", ns, toShard=to, min=middle, max=last["max"])
     times.append(time.perf_counter())
-    list(made.client.scale[name].find({}).limit(1))  # its router has old versions of both shards
+    list(
+        deployment.client.scale[name].find({}).limit(1)
+    )  # the router must refresh its routing table
     times.append(time.perf_counter())
     return tuple((end - begin) * 1000 for begin, end in pairwise(times))
 
@@ -205,12 +208,12 @@ def scatter_gather(counts: tuple[int, ...]) -> dict[str, dict[str, float]]:
     """Time queries that every shard has to answer, by the number of shards."""
     figures: dict[str, dict[str, float]] = {}
     for count in counts:
-        with cluster(count) as made:
-            c = made.fill("all", {"_id": "hashed"})
+        with cluster(count) as deployment:
+            c = deployment.fill("all", {"_id": "hashed"})
             c.create_index("v")
-            before = made.cpu_seconds()
+            before = deployment.cpu_seconds()
             found = mean_us(lambda n, c=c: list(c.find({"v": n % 100})), 20)
-            after = made.cpu_seconds()
+            after = deployment.cpu_seconds()
             figures[str(count)] = {
                 "find_100_us": found,
                 "sorted_top_10_us": mean_us(
@@ -224,7 +227,7 @@ def scatter_gather(counts: tuple[int, ...]) -> dict[str, dict[str, float]]:
 
 
 def _client(port: int, seconds: float, number: int, results: Any) -> None:
-    """One client: half reads, half writes of single documents, one after another."""
+    """Alternate single-document reads and writes, and report their latencies."""
     collection = MongoClient("127.0.0.1", port).scale.load
     latencies: list[float] = []
     end = time.perf_counter() + seconds
@@ -267,15 +270,12 @@ def rising_load(
     """Throughput and latency by clients, for clusters of several sizes."""
     figures: dict[str, dict[str, dict[str, float]]] = {}
     for count in shards:
-        with cluster(count, routers=2) as made:
-            made.fill("load", {"_id": "hashed"})
+        with cluster(count, routers=2) as deployment:
+            deployment.fill("load", {"_id": "hashed"})
             figures[str(count)] = {
-                str(number): load(made.ports, number, seconds) for number in clients
+                str(number): load(deployment.ports, number, seconds) for number in clients
             }
     return figures
-
-
-# -- the page --------------------------------------------------------------------------------------
 
 
 def _table(heads: list[str], rows: list[list[str]]) -> str:
@@ -285,11 +285,11 @@ def _table(heads: list[str], rows: list[list[str]]) -> str:
 
 
 def write_page(results: dict[str, Any]) -> None:
-    """Write docs/scale.md and its pictures from the results."""
+    """Write `docs/reference/scale.md` and its charts."""
     pictures = ROOT / "docs/pictures"
     rising = results["rising_load"]
     for figure, name in (
-        ("operations_per_second", "operations a second"),
+        ("operations_per_second", "operations per second"),
         ("p50_ms", "median, ms"),
         ("p99_ms", "99th percentile, ms"),
     ):
@@ -310,7 +310,7 @@ def write_page(results: dict[str, Any]) -> None:
     charts.write(
         pictures / "scale-scatter.svg",
         charts.line_chart(
-            "Queries that all shards answer",
+            "Scatter-gather queries",
             "shards",
             "ms",
             {
@@ -326,7 +326,7 @@ def write_page(results: dict[str, Any]) -> None:
     charts.write(
         pictures / "scale-chunks.svg",
         charts.line_chart(
-            "One operation by the number of chunks",
+            "Latency by number of chunks",
             "chunks",
             "ms",
             {
@@ -335,24 +335,26 @@ def write_page(results: dict[str, Any]) -> None:
                     ("targeted find_one", "find_us", 1000),
                     ("split", "split_ms", 1),
                     ("moveRange", "move_ms", 1),
-                    ("find with old routing", "refresh_ms", 1),
+                    ("find after a move", "refresh_ms", 1),
                 )
             },
             log_x=True,
         ),
     )
-    (ROOT / "docs/scale.md").write_text(_page(results) + _growth(pictures), encoding="utf-8")
+    (ROOT / "docs/reference/scale.md").write_text(
+        _page(results) + _growth(pictures), encoding="utf-8"
+    )
 
 
 def _growth(pictures: Path) -> str:
     """Draw the results of `growth.py`, and return their section."""
     parts = [
         """
-## Ten times as much in one process
+## Growth within one process
 
-`.venv/bin/python bench/growth.py`, against `psdb up`. Microseconds and bytes of memory are for each
-document, collection or connection; `find_one` and `insert_one` are single requests beside them.
-Rows are measured one after the other, so the machine's own changes of speed are in them."""
+`bench/growth.py` runs against `psdb up`. Times are microseconds, and `bytes` is memory, per
+document, collection or connection. `find_one` and `insert_one` are single requests at that size.
+The rows are measured in sequence, so they include variations in the machine's speed."""
     ]
     found = json.loads((ROOT / "bench/growth.json").read_text())
     for name, rows in found.items():
@@ -368,8 +370,8 @@ Rows are measured one after the other, so the machine's own changes of speed are
     charts.write(
         pictures / "scale-growth.svg",
         charts.line_chart(
-            "What one more costs",
-            "how many there are",
+            "Cost per item",
+            "number of items",
             "µs",
             {
                 name: [(float(count), next(iter(row.values()))) for count, row in rows.items()]
@@ -379,7 +381,7 @@ Rows are measured one after the other, so the machine's own changes of speed are
             log_y=True,
         ),
     )
-    return "\n\n".join([*parts, "![growth](pictures/scale-growth.svg)\n"])
+    return "\n\n".join([*parts, "![Cost per item](../pictures/scale-growth.svg)\n"])
 
 
 def _page(results: dict[str, Any]) -> str:
@@ -398,7 +400,7 @@ def _page(results: dict[str, Any]) -> str:
         ],
     )
     chunks = _table(
-        ["chunks", "to create", "`find_one`", "split", "move", "find with old routing"],
+        ["chunks", "create", "`find_one`", "split", "move", "find after a move"],
         [
             [
                 f"{int(n):,}",
@@ -424,7 +426,7 @@ def _page(results: dict[str, Any]) -> str:
         ],
     )
     rising = _table(
-        ["shards", "clients", "operations/s", "median", "95 %", "99 %"],
+        ["shards", "clients", "operations/s", "median", "p95", "p99"],
         [
             [
                 shards,
@@ -436,58 +438,58 @@ def _page(results: dict[str, Any]) -> str:
             for clients, row in rows.items()
         ],
     )
-    return f"""# How a cluster scales
+    return f"""# Scaling
 
-Written by `make bench-scale` ({results["cores"]} cores, which config server, shards, routers and
-clients share: with all cores busy, more shards cannot give more). Compare figures of one run only.
+`make bench-scale` generates this page. The config server, shards, routers and clients share one
+machine with {results["cores"]} cores, so once those are busy, more shards cannot add throughput.
+Compare figures only within a table.
 
-## Through the router, and straight to the shard
+## Routing overhead
 
-One client, one operation after another, one shard.
+One client sends sequential requests to one shard, through the router and directly.
 
 {routed}
 
-## Chunks
+## Number of chunks
 
-Two shards. A `find_one` by the shard key; a split; the move of a small range between the shards;
-the first find behind it, whose router learns of both.
+The cluster has two shards. The last column is the first `find` after a migration, which makes the
+router refresh its routing table.
 
 {chunks}
 
-![by chunks](pictures/scale-chunks.svg)
+![Latency by number of chunks](../pictures/scale-chunks.svg)
 
-## Queries that all shards answer
+## Scatter-gather queries
 
-{DOCUMENTS:,} documents in all; the CPU columns are for the find.
+The collection has {DOCUMENTS:,} documents. The CPU columns refer to the `find`.
 
 {scatter}
 
-![scatter and gather](pictures/scale-scatter.svg)
+![Latency by number of shards](../pictures/scale-scatter.svg)
 
-## Rising load
+## Concurrent clients
 
-Clients are processes, each with one operation under way: `find_one` and `update_one` by the shard
-key in turns, through two routers. Every update is on disk when it returns.
+Each client is a process that alternates `find_one` and `update_one` by shard key, through two
+routers. Every update is flushed to disk before it returns.
 
 {rising}
 
-![throughput](pictures/scale-operations-per-second.svg)
+![Throughput](../pictures/scale-operations-per-second.svg)
 
-![median](pictures/scale-p50-ms.svg)
+![Median latency](../pictures/scale-p50-ms.svg)
 
-![99th percentile](pictures/scale-p99-ms.svg)
+![99th percentile latency](../pictures/scale-p99-ms.svg)
 """
 
 
 def main() -> None:
-    """Run all of it, or write the page anew from the last results."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=3.0, help="length of each load step")
     parser.add_argument("--page", action="store_true", help="only write the page from the results")
     parser.add_argument(
         "--quick",
         action="store_true",
-        help="less of everything, to see that it runs; prints its results and writes nothing",
+        help="short smoke test that prints its results and writes nothing",
     )
     options = parser.parse_args()
     path = ROOT / "bench/scale.json"
@@ -511,7 +513,7 @@ def measure(
     clients: tuple[int, ...],
     seconds: float,
 ) -> dict[str, Any]:
-    """Measure everything, telling how far it is."""
+    """Run all measurements, printing progress to stderr."""
     parts: dict[str, Callable[[], Any]] = {
         "routed": routed_against_direct,
         "chunks": lambda: by_chunks(chunks),

@@ -1,4 +1,4 @@
-"""What is measured: single operations of a driver against one server."""
+"""The driver operations and the timer that the benchmarks share."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 from pymongo import MongoClient
 
 POINTS = 1000
-"""Documents that `find_one` and `update_one` take by turns."""
+"""The number of documents that `find_one` and `update_one` cycle through."""
 
 
 def timed(work: Callable[[], Any], count: int) -> float:
@@ -21,7 +21,7 @@ def timed(work: Callable[[], Any], count: int) -> float:
 
 
 class Side:
-    """One server, with the operations to be measured."""
+    """One side of a comparison: a client of one server, with the operations to measure."""
 
     def __init__(self, port: int, **options: Any) -> None:
         self.client: MongoClient[Any] = MongoClient("127.0.0.1", port, **options)
@@ -30,7 +30,7 @@ class Side:
         self.next_point = 0
 
     def fill(self) -> None:
-        """Store what is found and updated."""
+        """Insert the documents that `find_one` and `update_one` use."""
         self.db.points.insert_many({"_id": i, "name": "Ada", "n": i} for i in range(POINTS))
 
     def ping(self) -> None:

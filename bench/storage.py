@@ -1,9 +1,8 @@
-"""The store with more data than its cache: load, restart, scan, look-ups; time, memory, bytes.
+"""Storage benchmark with more data than fits in the cache: load, restart, scan and lookup.
 
-Documents of 200 bytes go through the driver into `psdb shardsvr --cacheSizeMB 64`, 100,000 and
-then 1,000,000 of them. Growth has to be linear in load, start-up and scan, and logarithmic (here:
-none to speak of) in look-ups. A machine's speed is in all figures; the ratios between the two sizes
-are what counts. Results: `bench/storage.json` and a table on stdout.
+Loads 100,000 and then 1,000,000 documents of 200 bytes into `psdb shardsvr --cacheSizeMB 64`. Load,
+startup and scan times should grow linearly, and lookup time at most logarithmically, so the ratios
+between the two sizes matter more than the absolute times. Writes `bench/storage.json`.
 """
 
 from __future__ import annotations
@@ -33,19 +32,19 @@ SIZES = (100_000, 1_000_000)
 
 
 def document(number: int) -> dict[str, Any]:
-    """Make one document of 200 bytes."""
+    """Return a document of 200 bytes."""
     doc = {"_id": number, "group": number % 1000, "name": f"customer {number}", "pad": ""}
     doc["pad"] = "x" * (DOCUMENT_BYTES - len(bson.encode(doc)))
     return doc
 
 
-def files_bytes(folder: Path, kind: str) -> int:
-    """Sum the sizes of the files below a folder of the dbpath."""
-    return sum(path.stat().st_size for path in (folder / kind).rglob("*.jsonl"))
+def files_bytes(directory: Path, kind: str) -> int:
+    """Return the total size of the files in a subdirectory of the dbpath."""
+    return sum(path.stat().st_size for path in (directory / kind).rglob("*.jsonl"))
 
 
-def figures_of(server: Server, client: MongoClient[Any]) -> dict[str, Any]:
-    """Ask what memory the server takes."""
+def memory_statistics(server: Server, client: MongoClient[Any]) -> dict[str, Any]:
+    """Return the server's memory statistics."""
     cache = client.admin.command("serverStatus")["storageEngine"]["cache"]
     return {
         "resident_mb": server.resident_bytes() / 2**20,
@@ -55,7 +54,7 @@ def figures_of(server: Server, client: MongoClient[Any]) -> dict[str, Any]:
 
 
 def load(server: Server, count: int) -> dict[str, Any]:
-    """Insert all documents, with one secondary index to be kept up."""
+    """Insert the documents in batches."""
     client: MongoClient[Any] = MongoClient(server.uri, directConnection=True)
     things = client.bench.things
     seconds = 0.0
@@ -65,7 +64,7 @@ def load(server: Server, count: int) -> dict[str, Any]:
         things.insert_many(batch, ordered=False)
         seconds += time.perf_counter() - begin
     result = {"seconds": seconds, "documents_per_second": count / seconds}
-    return result | figures_of(server, client)
+    return result | memory_statistics(server, client)
 
 
 def read(server: Server, count: int) -> dict[str, dict[str, Any]]:
@@ -78,7 +77,7 @@ def read(server: Server, count: int) -> dict[str, dict[str, Any]]:
         assert things.count_documents({"pad": {"$gt": ""}}) == count
         seconds = time.perf_counter() - begin
         results[name] = {"seconds": seconds, "documents_per_second": count / seconds}
-    results["scan_again"] |= figures_of(server, client)
+    results["scan_again"] |= memory_statistics(server, client)
     rng = random.Random(1)
     begin = time.perf_counter()
     for _ in range(LOOK_UPS):
@@ -96,7 +95,7 @@ def read(server: Server, count: int) -> dict[str, dict[str, Any]]:
 
 
 def restart(server: Server) -> dict[str, Any]:
-    """Return how long the process took to load its files, and until it answered."""
+    """Start the server. Return the time to load its files and the time to its first reply."""
     begin = time.perf_counter()
     server.start()
     client: MongoClient[Any] = MongoClient(server.uri, directConnection=True)
@@ -113,9 +112,11 @@ def restart(server: Server) -> dict[str, Any]:
     }
 
 
-def measure(folder: Path, count: int, cache_mb: int, *, indexed: bool) -> dict[str, Any]:
-    """Go through all of it with so many documents."""
-    server = Server(["shardsvr", "--dbpath", str(folder), "--cacheSizeMB", str(cache_mb)], folder)
+def measure(directory: Path, count: int, cache_mb: int, *, indexed: bool) -> dict[str, Any]:
+    """Run all steps for one collection size."""
+    server = Server(
+        ["shardsvr", "--dbpath", str(directory), "--cacheSizeMB", str(cache_mb)], directory
+    )
     restart(server)
     try:
         client: MongoClient[Any] = MongoClient(server.uri, directConnection=True)
@@ -124,20 +125,20 @@ def measure(folder: Path, count: int, cache_mb: int, *, indexed: bool) -> dict[s
         results: dict[str, Any] = {"load": load(server, count)}
         client.admin.command("fsync")
         results["files"] = {
-            "data_mb": files_bytes(folder, "data") / 2**20,
-            "journal_mb": files_bytes(folder, "journal") / 2**20,
+            "data_mb": files_bytes(directory, "data") / 2**20,
+            "journal_mb": files_bytes(directory, "journal") / 2**20,
         }
         server.stop()
         results["start"] = restart(server)
         client = MongoClient(server.uri, directConnection=True)
-        results["start"] |= figures_of(server, client)
+        results["start"] |= memory_statistics(server, client)
         return results | read(server, count)
     finally:
         server.stop()
 
 
 def reference() -> float:
-    """Time a fixed piece of pure Python, to see how fast the machine was."""
+    """Time a fixed Python loop, as a measure of the machine's current speed."""
     begin = time.perf_counter()
     total = 0
     for number in range(3_000_000):
@@ -146,7 +147,6 @@ def reference() -> float:
 
 
 def main() -> None:
-    """Run the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cacheSizeMB", type=int, default=64)
     parser.add_argument("--sizes", type=int, nargs="+", default=list(SIZES))
@@ -166,7 +166,7 @@ def main() -> None:
         check=False,
     ).stdout.strip()
     results["commit"] = commit
-    if tuple(options.sizes) == SIZES:  # a trial run leaves the figures alone
+    if tuple(options.sizes) == SIZES:  # only a full run replaces the published results
         (ROOT / "bench/storage.json").write_text(json.dumps(results, indent=1) + "\n")
     for title, parts in results.items():
         if not isinstance(parts, dict):

@@ -1,11 +1,10 @@
-"""How long a change stream's event takes from its acknowledged write to a client that waits.
+"""Change stream benchmark: event latency, event throughput, and the cost to writers.
 
     .venv/bin/python bench/streams.py
 
-One member on the disk, and one client process with 1, 10 and 1,000 streams on one collection. A
-latency is counted from the moment at which the writer has its answer to that at which a stream's
-client has the event. Then: events a second that one stream gives, and what a write costs with and
-without one. Results: `bench/streams.json`.
+One client process opens 1, 10 and 1,000 streams on one collection of a one-member replica set.
+Latency is the time from a write's acknowledgment to the delivery of its event. Writes
+`bench/streams.json`.
 """
 
 from __future__ import annotations
@@ -28,23 +27,23 @@ from e2e.cluster.up import Cluster  # noqa: E402
 
 RESULTS = ROOT / "bench" / "streams.json"
 STREAMS = {1: 300, 10: 200, 1000: 20}
-"""Streams, and how many writes they hear of."""
+"""The number of writes to measure for each number of streams."""
 EVENTS = 20_000
 WRITES = 1000
 
 
 class Listeners:
-    """So many streams on a collection, and when each heard of which document."""
+    """Change streams on one collection, and the times at which they received each event."""
 
     def __init__(self, collection: Any, count: int) -> None:
         self.collection = collection
         self.count = count
-        self.heard: dict[Any, list[float]] = {}
+        self.received: dict[Any, list[float]] = {}
         self._complete = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-        """Open them, some at a time."""
+        """Open the streams, a few at a time."""
         gate = asyncio.Semaphore(50)
         ready = asyncio.Semaphore(0)
 
@@ -53,7 +52,7 @@ class Listeners:
                 stream = await self.collection.watch(max_await_time_ms=60_000)
             ready.release()
             async for event in stream:
-                times = self.heard.setdefault(event["documentKey"]["_id"], [])
+                times = self.received.setdefault(event["documentKey"]["_id"], [])
                 times.append(time.perf_counter())
                 if len(times) == self.count:
                     self._complete.set()
@@ -63,16 +62,15 @@ class Listeners:
             await ready.acquire()
 
     async def write(self, identifier: Any) -> list[float]:
-        """Insert a document; return by how many seconds each stream heard of it later."""
+        """Insert a document, and return each stream's latency in seconds."""
         self._complete.clear()
         await self.collection.insert_one({"_id": identifier})
         done = time.perf_counter()
         await self._complete.wait()
-        await asyncio.sleep(0.005)  # until all of them wait again
-        return [max(0.0, at - done) for at in self.heard[identifier]]
+        await asyncio.sleep(0.005)  # let all streams send their next getMore
+        return [max(0.0, at - done) for at in self.received[identifier]]
 
     async def stop(self) -> None:
-        """End them."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -93,7 +91,7 @@ async def latencies(client: Any, count: int, writes: int) -> dict[str, float]:
 
 
 async def events_a_second(client: Any) -> int:
-    """Return how many events one stream gives that has much to tell."""
+    """Return the event throughput of one stream with a backlog."""
     collection = client.bench.many
     async with await collection.watch() as stream:
         await collection.insert_many([{"_id": at, "text": "x" * 200} for at in range(EVENTS)])
@@ -103,8 +101,8 @@ async def events_a_second(client: Any) -> int:
     return round(EVENTS / (time.perf_counter() - start))
 
 
-async def microseconds_a_write(client: Any, streams: int) -> int:
-    """Return what an `insert_one` takes while so many streams listen."""
+async def write_latency(client: Any, streams: int) -> int:
+    """Return the latency of `insert_one` while the given number of streams is open."""
     collection = client.bench[f"cost{streams}"]
     await collection.insert_one({"_id": "first"})
     listeners = Listeners(collection, streams)
@@ -118,22 +116,20 @@ async def microseconds_a_write(client: Any, streams: int) -> int:
 
 
 async def measure(uri: str) -> dict[str, Any]:
-    """Do all of it."""
     async with AsyncMongoClient[dict[str, Any]](uri, maxPoolSize=None) as client:
         result: dict[str, Any] = {"streams": {}}
         for count, writes in STREAMS.items():
             result["streams"][str(count)] = await latencies(client, count, writes)
             print(count, result["streams"][str(count)], flush=True)
         result["events_a_second"] = await events_a_second(client)
-        result["write_us"] = {str(n): await microseconds_a_write(client, n) for n in (0, 1)}
+        result["write_us"] = {str(n): await write_latency(client, n) for n in (0, 1)}
         return result
 
 
 def main() -> None:
-    """Measure, and write the results."""
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         flags = ("--replset", "rs0", "--replicas", "1")
-        with Cluster(Path(folder) / "data", *flags) as cluster:
+        with Cluster(Path(directory) / "data", *flags) as cluster:
             result = asyncio.run(measure(cluster.uri))
     RESULTS.write_text(json.dumps(result, indent=2) + "\n", encoding="utf-8")
     print(json.dumps(result))

@@ -1,10 +1,9 @@
-"""What a transaction of one insert costs beside a plain insert, and what open ones cost.
+"""Transaction benchmark: latency relative to a plain insert, and the cost of open transactions.
 
     .venv/bin/python bench/transactions.py
 
-One pymongo client; rounds of plain inserts and of transactions alternate, so that a noisy machine
-is noisy for both. On one shard a transaction inserts one document, over two shards one into each.
-Then 1,000 transactions stay open, each with an insert, while plain inserts go on. Results:
+One client alternates rounds of plain inserts and of transactions that insert one document per
+shard. Then 1,000 transactions stay open while plain inserts continue. Writes
 `bench/transactions.json`.
 """
 
@@ -33,7 +32,7 @@ OPEN: Final = 1000
 
 
 def microseconds(work: Callable[[], Any]) -> float:
-    """Return how long one takes, of some in a row."""
+    """Return the mean duration of `EACH` consecutive calls."""
     began = time.perf_counter()
     for _ in range(EACH):
         work()
@@ -41,7 +40,7 @@ def microseconds(work: Callable[[], Any]) -> float:
 
 
 def compare(collection: Any, session: ClientSession, keys: tuple[int, ...]) -> dict[str, float]:
-    """Return the medians of a plain insert and of a transaction with one for each key."""
+    """Return the median times of a plain insert and of a transaction with one insert per key."""
 
     def plain() -> None:
         collection.insert_one({"k": keys[0], "name": "Ada"})
@@ -60,19 +59,19 @@ def compare(collection: Any, session: ClientSession, keys: tuple[int, ...]) -> d
     }
 
 
-def on_one_shard(folder: Path) -> dict[str, Any]:
-    """Measure `psdb up`, and how it does with many open transactions."""
-    with Cluster(folder / "one", "--logpath", str(folder / "one.log")) as cluster:
+def on_one_shard(directory: Path) -> dict[str, Any]:
+    """Measure `psdb up`, without and with many open transactions."""
+    with Cluster(directory / "one", "--logpath", str(directory / "one.log")) as cluster:
         client = cluster.client()
         client.bench.c.insert_one({"k": 0})
         with client.start_session() as session:
             found: dict[str, Any] = {"one shard": compare(client.bench.c, session, (1,))}
-        found["open"] = with_open_ones(cluster, client)
+        found["open"] = with_open_transactions(cluster, client)
     return found
 
 
-def with_open_ones(cluster: Cluster, client: Client) -> dict[str, float]:
-    """Return what 1,000 open transactions take, and a plain insert before and beside them."""
+def with_open_transactions(cluster: Cluster, client: Client) -> dict[str, float]:
+    """Return the memory per open transaction, and insert latency without and with them."""
 
     def plain() -> None:
         client.bench.c.insert_one({"k": 1, "name": "Ada"})
@@ -95,9 +94,9 @@ def with_open_ones(cluster: Cluster, client: Client) -> dict[str, float]:
     }
 
 
-def over_two_shards(folder: Path) -> dict[str, float]:
+def over_two_shards(directory: Path) -> dict[str, float]:
     """Measure transactions that write to both of two shards."""
-    with Cluster(folder / "two", "--shards", "2") as cluster:
+    with Cluster(directory / "two", "--shards", "2") as cluster:
         client = cluster.client()
         client.admin.command("shardCollection", "bench.c", key={"k": 1})
         client.admin.command("split", "bench.c", middle={"k": 0})
@@ -108,9 +107,8 @@ def over_two_shards(folder: Path) -> dict[str, float]:
 
 
 def main() -> None:
-    """Measure, and write what was found."""
-    with tempfile.TemporaryDirectory() as folder:
-        results = {**on_one_shard(Path(folder)), "two shards": over_two_shards(Path(folder))}
+    with tempfile.TemporaryDirectory() as directory:
+        results = {**on_one_shard(Path(directory)), "two shards": over_two_shards(Path(directory))}
     RESULTS.write_text(json.dumps(results, indent=1) + "\n", encoding="utf-8")
     sys.stdout.write(json.dumps(results, indent=1) + "\n")
 

@@ -1,8 +1,8 @@
-"""Load real records into a running PSDB: US ZIP codes and the countries of the world.
+"""Load sample data into a running PSDB: US ZIP codes and the countries of the world.
 
-The ZIP codes come from the PyPI package `zipcodes` (42,789 records), the countries from the npm
-package `world-countries` (250 records), if `bash tests/tools.sh` or npm has brought it. Each run
-drops the two collections and loads them afresh.
+The ZIP codes come from the PyPI package `zipcodes` (42,789 records). The countries come from the
+npm package `world-countries` (250 records), which `bash tests/tools.sh` installs. Each run replaces
+both collections.
 
     .venv/bin/python examples/load_real_data.py --uri mongodb://127.0.0.1:27017 --db world
 """
@@ -46,7 +46,7 @@ def point(longitude: float, latitude: float) -> Document:
 
 
 def zip_document(record: Document) -> Document:
-    """Return a ZIP code record as it is stored: `_id` is the code, empty texts are left out."""
+    """Convert a ZIP code record, using the code as `_id` and omitting empty strings."""
     document = {
         "_id": record["zip_code"],
         "type": record["zip_code_type"],
@@ -66,9 +66,9 @@ def zip_document(record: Document) -> Document:
 
 
 def country_document(record: Document) -> Document:
-    """Return a country record as it is stored: `_id` is the code of three letters.
+    """Convert a country record, using the three-letter code as `_id`.
 
-    The source says -1 for an area that it does not know; such a field is left out.
+    The source uses -1 for an unknown area; that field is omitted.
     """
     latitude, longitude = record["latlng"]
     document = {"_id": record["cca3"], **record, "area": float(record["area"])}
@@ -81,12 +81,11 @@ def country_document(record: Document) -> Document:
 
 
 def zip_documents() -> list[Document]:
-    """Return all ZIP codes, in their order."""
     return [zip_document(record) for record in zipcodes.list_all()]
 
 
 def country_documents() -> list[Document] | None:
-    """Return all countries; None when the npm package is not there."""
+    """Return all countries, or None if the npm package is not installed."""
     if not COUNTRIES_FILE.exists():
         return None
     records = json.loads(COUNTRIES_FILE.read_text(encoding="utf-8"))
@@ -96,7 +95,7 @@ def country_documents() -> list[Document] | None:
 def load(
     collection: Collection[Document], documents: list[Document], indexes: list[IndexModel]
 ) -> None:
-    """Load a collection afresh, create its indexes and say how long that took."""
+    """Replace a collection's contents and create its indexes."""
     begin = time.perf_counter()
     collection.drop()
     collection.insert_many(documents)
@@ -125,7 +124,7 @@ def main(arguments: list[str] | None = None) -> int:
         load(db.zips, zip_documents(), ZIP_INDEXES)
         countries = country_documents()
         if countries is None:
-            print("The npm package world-countries is not there: no countries are loaded.")
+            print("The npm package world-countries is not installed: no countries are loaded.")
         else:
             load(db.countries, countries, COUNTRY_INDEXES)
     return 0

@@ -1,38 +1,26 @@
-"""Write `docs/compatibility.md`, `docs/performance.md` and the figures that the README repeats.
+"""The page of supported features, generated from the code's tables and from a running server.
 
-    .venv/bin/python docs/generate.py            write all
-    .venv/bin/python docs/generate.py --check    write nothing; exit 1 when one would change
-
-The page of compatibility comes from the code's own tables and, where no table tells, from what a
-running PSDB answers to `docs/probes.py`. `docs/catalog.json` holds the names that MongoDB 8.2
-has; a name that is in a table and not in the catalog, or the other way round, ends this program.
-Figures come from `bench/*.json` (`docs/performance.py`).
+`catalog.json` lists the features of MongoDB 8.2. The status of each comes from a command or
+operator table, from a probe (`probes.py`), or from `UNPROBED`. A name that is in a table and not in
+the catalog is an error, so a new feature cannot go undocumented.
 """
-
-# ruff: noqa: INP001 -- a folder of pages, no package
 
 from __future__ import annotations
 
-import argparse
 import json
-import sys
-import tempfile
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-ROOT: Final = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(ROOT / "docs"), str(ROOT / "tests")]
-
-PAGE: Final = ROOT / "docs/compatibility.md"
-README: Final = ROOT / "README.md"
+CATALOG: Final = Path(__file__).with_name("catalog.json")
 Answers = Mapping[str, Mapping[str, str | None]]
+"""The probe results by section and feature: None for success, otherwise the error message."""
 
 SECTIONS: Final = {
     "commands": "Commands",
     "query_operators": "Query operators",
-    "projection": "Projections of find",
+    "projection": "Projections",
     "update_operators": "Update operators",
     "expressions": "Expressions",
     "stages": "Pipeline stages",
@@ -50,10 +38,10 @@ SECTIONS: Final = {
     "sharding": "Sharding",
     "replication": "Replication",
     "auth": "Authentication and authorization",
-    "ops": "Running and looking inside",
+    "ops": "Administration and diagnostics",
 }
 
-PARTLY: Final[dict[str, dict[str, str]]] = {
+PARTIAL: Final[dict[str, dict[str, str]]] = {
     "stages": {
         "$rankFusion": "not on views",
         "$scoreFusion": "not on views",
@@ -63,48 +51,49 @@ PARTLY: Final[dict[str, dict[str, str]]] = {
     "bson_types": {},
     "change_streams": {},
     "collection_options": {
-        "indexOptionDefaults": "checked to be an object, then without effect",
-        "storageEngine": "settings of MongoDB's engines are kept and shown, without effect",
+        "indexOptionDefaults": "must be an object; has no effect",
+        "storageEngine": "stored and reported; has no effect",
     },
     "commands": {
-        "setFeatureCompatibilityVersion": "kept and told; no feature depends on it",
+        "setFeatureCompatibilityVersion": "stored and reported; no feature depends on it",
         "setClusterParameter": "`defaultMaxTimeMS`, `changeStreamOptions`, `changeStreams`, "
         "`pauseMigrationsDuringMultiUpdates`",
-        "collMod": "of an index: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",
-        "analyzeShardKey": "on routers",
-        "configureQueryAnalyzer": "on routers",
-        "createSearchIndexes": "answers as a server without Atlas Search does",
-        "dropSearchIndex": "answers as a server without Atlas Search does",
-        "getParameter": "the parameters PSDB has",
-        "setQuerySettings": "of `queryFramework` there is one, whatever is set",
-        "setParameter": "the parameters PSDB has",
-        "updateSearchIndex": "answers as a server without Atlas Search does",
+        "collMod": "index options: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",
+        "analyzeShardKey": "routers only",
+        "configureQueryAnalyzer": "routers only",
+        "createSearchIndexes": "fails as on a server without Atlas Search",
+        "dropSearchIndex": "fails as on a server without Atlas Search",
+        "getParameter": "the [listed parameters](parameters.md) only",
+        "setQuerySettings": "`queryFramework` has no effect",
+        "setParameter": "the [listed parameters](parameters.md) only",
+        "updateSearchIndex": "fails as on a server without Atlas Search",
     },
-    "expressions": {"$meta": "`sortKey` in `find` only; `indexKey` not of multikey indexes"},
+    "expressions": {"$meta": "`sortKey` in `find` only; `indexKey` not for multikey indexes"},
     "index_options": {
-        "commitQuorum": "checked; each member of a set builds the index when it applies its entry",
-        "storageEngine": "checked to be an object, then without effect",
+        "commitQuorum": "validated; each member builds the index when it applies the log entry",
+        "storageEngine": "must be an object; has no effect",
     },
     "ops": {
-        "configuration file and command line": "what PSDB honours; the rest is refused by name",
-        "free-form getParameter / setParameter": "the parameters PSDB has",
+        "configuration file and command line": "unsupported options are rejected by name",
+        "free-form getParameter / setParameter": "the [listed parameters](parameters.md) only",
         "serverStatus sections (connections, opcounters, mem, network, metrics, repl, locks, "
-        "wiredTiger)": "those that mean something here",
-        "hot backup ($backupCursor)": "`psdb backup`",
-        "profiler levels 0-2 with slowms, sampleRate, filter": "on members; without `queryHash`, "
+        "wiredTiger)": "the sections that apply to PSDB",
+        "hot backup ($backupCursor)": "use `psdb backup`",
+        "profiler levels 0-2 with slowms, sampleRate, filter": "members only; without `queryHash`, "
         "lock and CPU times",
         "shutdown, SIGTERM, quiesce mode": "`shutdown` and SIGTERM",
+        "$queryStats": "always empty",
         "system.profile": "entries have an `_id`",
     },
-    "read_preferences": {"hedged reads": "taken; one member is asked"},
+    "read_preferences": {"hedged reads": "accepted; the read goes to one member"},
     "replication": {
-        "oplog (local.oplog.rs)": "an entry for each operation; `applyOps` for transactions only",
-        "reconfig (one member at a time)": "not `force`",
+        "oplog (local.oplog.rs)": "one entry per operation; `applyOps` for transactions only",
+        "reconfig (one member at a time)": "without `force`",
     },
 }
-"""What is supported within limits, and the limits."""
+"""The limits of partially supported features."""
 
-BY_HAND: Final[dict[str, tuple[str, ...]]] = {
+UNPROBED: Final[dict[str, tuple[str, ...]]] = {
     "auth": (
         "SCRAM-SHA-256",
         "SCRAM-SHA-1",
@@ -243,20 +232,19 @@ BY_HAND: Final[dict[str, tuple[str, ...]]] = {
         "config.version",
     ),
 }
-"""What is supported and stands in no table, since it is no name that a client sends."""
+"""Supported features that have neither a table row nor a probe."""
 
-WHY: Final[dict[str, str]] = {
-    "arbiters": "refused: they vote for data that they do not have",
+REASONS: Final[dict[str, str]] = {
+    "arbiters": "an arbiter would vote for data that it does not hold",
     "chained replication": "every member replicates from the primary",
-    "delayed members": "refused",
     "primary catch-up": "a new primary has every committed write",
-    "replSetAbortPrimaryCatchUp": "refused: a new primary has nothing to catch up",
-    "replSetMaintenance": "refused: hide the member instead",
-    "replSetSyncFrom": "refused: every member replicates from the primary",
+    "replSetAbortPrimaryCatchUp": "a new primary has nothing to catch up",
+    "replSetMaintenance": "hide the member instead",
+    "replSetSyncFrom": "every member replicates from the primary",
 }
-"""Why a name, or those of a group or section, are not there; nothing said: not written yet."""
+"""The reason why a feature, group or section is unsupported by design."""
 
-OF_MEMBERS: Final = (
+MEMBER_ONLY: Final = (
     "applyOps",
     "cleanupOrphaned",
     "cloneCollectionAsCapped",
@@ -274,13 +262,13 @@ OF_MEMBERS: Final = (
     "shardingState",
     "top",
 )
-"""Commands that clients send to members, not to a router; MongoDB's router has none either."""
+"""Commands that only members accept, as in MongoDB."""
 
-ON_SETS: Final = {
-    "w:<n>": "as many members as the replica set has",
-    "w:<tag>": "the modes of the replica set's `getLastErrorModes`",
+REPLICA_SET_ONLY: Final = {
+    "w:<n>": "up to the number of members",
+    "w:<tag>": "the modes defined in `getLastErrorModes`",
 }
-"""What the default cluster, whose shard is one member, refuses, and a replica set has."""
+"""Features that the probed one-member shard rejects and a larger replica set supports."""
 
 REMOVED: Final = {
     "getFreeMonitoringStatus": "removed in MongoDB 7.0",
@@ -300,12 +288,12 @@ UNLISTED: Final = {
     ),
     "query_operators": ("$db", "$geoNear", "$id", "$ref", "$within"),
 }
-"""Names of the tables that MongoDB's manual does not list: old spellings, internal ones."""
+"""Legacy and internal names that are in the code's tables but not in MongoDB's manual."""
 
 
 @dataclass
 class Entry:
-    """A name: `state` is yes, partly, no or beyond (MongoDB 8.2's community server)."""
+    """A feature. `state` is yes, partly, no, or beyond (not in MongoDB 8.2 Community Server)."""
 
     name: str
     state: str
@@ -314,13 +302,13 @@ class Entry:
 
 @dataclass
 class Section:
-    """A section of the page, its entries by group."""
+    """A section of the page, with its entries by group."""
 
     title: str
     groups: dict[str, list[Entry]] = field(default_factory=dict)
 
     def of(self, *states: str) -> list[tuple[str, Entry]]:
-        """Return (group, entry) of the entries in some states."""
+        """Return (group, entry) for each entry in one of the states."""
         return [
             (group, entry)
             for group, entries in self.groups.items()
@@ -330,7 +318,7 @@ class Section:
 
 
 def tables() -> dict[str, dict[str, bool]]:
-    """Return for each section that has a table: name to whether the code has it."""
+    """Return whether each name is implemented, for the sections that have a table."""
     from psdb_query.accumulators.table import ACCUMULATORS
     from psdb_query.expressions.table import OPERATORS, SYSTEM_VARIABLES
     from psdb_query.filters.parse import FIELD, PATHLESS
@@ -338,23 +326,23 @@ def tables() -> dict[str, dict[str, bool]]:
     from psdb_query.updates.table import MODIFIERS
     from psdb_query.windows.table import FUNCTIONS
 
-    def there(table: Mapping[str, Any]) -> dict[str, bool]:
+    def implemented(table: Mapping[str, Any]) -> dict[str, bool]:
         return {name: row is not None for name, row in table.items()}
 
     variables = {f"$${name}": has for name, has in SYSTEM_VARIABLES.items()}
     return {
-        "accumulators": there(ACCUMULATORS),
+        "accumulators": implemented(ACCUMULATORS),
         "commands": commands(),
-        "expressions": there(OPERATORS) | variables,
-        "query_operators": there(PATHLESS) | there(FIELD),
+        "expressions": implemented(OPERATORS) | variables,
+        "query_operators": implemented(PATHLESS) | implemented(FIELD),
         "stages": {name: row.module is not None for name, row in STAGES.items()},
-        "update_operators": there(MODIFIERS),
-        "window_operators": there(FUNCTIONS),
+        "update_operators": implemented(MODIFIERS),
+        "window_operators": implemented(FUNCTIONS),
     }
 
 
 def commands() -> dict[str, bool]:
-    """Return the commands a client of a router can send, and whether they are answered."""
+    """Return whether each client command is implemented."""
     from psdb_router.commands.routes import ROUTES
     from psdb_router.commands.table import ROUTER_COMMANDS
     from psdb_server.dispatch.command import ALIASES
@@ -367,7 +355,7 @@ def commands() -> dict[str, bool]:
     for name, row in MEMBER_COMMANDS.items():
         if row.run is not None and name not in ROUTES and name not in ROUTER_COMMANDS:
             found[name] = False
-    found |= dict.fromkeys(OF_MEMBERS, True)
+    found |= dict.fromkeys(MEMBER_ONLY, True)
     return {
         name: has
         for name, has in found.items()
@@ -376,8 +364,8 @@ def commands() -> dict[str, bool]:
 
 
 def build(answers: Answers) -> list[Section]:
-    """Make all sections of the page from tables, answers and what is kept by hand."""
-    catalog = json.loads((ROOT / "docs/catalog.json").read_text(encoding="utf-8"))
+    """Classify every feature of the catalog."""
+    catalog = json.loads(CATALOG.read_text(encoding="utf-8"))
     known = tables()
     _check_names(catalog, known)
     sections = []
@@ -386,7 +374,7 @@ def build(answers: Answers) -> list[Section]:
         section = Section(title)
         for group, names in listed["groups"].items():
             section.groups[group] = [
-                entry_of(key, group, name, table, answers.get(key, {})) for name in names
+                classify(key, group, name, table, answers.get(key, {})) for name in names
             ]
         section.groups["beyond"] = [
             Entry(name, "beyond", why or "") for name, why in listed["beyond"].items()
@@ -406,55 +394,54 @@ def build(answers: Answers) -> list[Section]:
     return sections
 
 
-def entry_of(
+def classify(
     section: str,
     group: str,
     name: str,
     table: Mapping[str, bool] | None,
     answers: Mapping[str, str | None],
 ) -> Entry:
-    """Decide on one name."""
     if name in REMOVED:
         return Entry(name, "beyond", REMOVED[name])
-    if name in ON_SETS:
-        return Entry(name, "partly", ON_SETS[name])
+    if name in REPLICA_SET_ONLY:
+        return Entry(name, "partly", REPLICA_SET_ONLY[name])
     refusal = answers.get(name)
     if refusal is not None:
-        return Entry(name, "no", f"answer: {refusal}")
-    if not _has(section, name, table, answers):
-        return Entry(name, "no", WHY.get(name, WHY.get(group, WHY.get(section, ""))))
-    note = PARTLY.get(section, {}).get(name)
+        return Entry(name, "no", f"fails with: {refusal}")
+    if not _is_supported(section, name, table, answers):
+        return Entry(name, "no", REASONS.get(name, REASONS.get(group, REASONS.get(section, ""))))
+    note = PARTIAL.get(section, {}).get(name)
     return Entry(name, "yes") if note is None else Entry(name, "partly", note)
 
 
-def _has(
+def _is_supported(
     section: str, name: str, table: Mapping[str, bool] | None, answers: Mapping[str, str | None]
 ) -> bool:
     if table is not None and name in table:
         return table[name]
     if name in answers:
         return True
-    if section not in BY_HAND:
+    if section not in UNPROBED:
         raise SystemExit(f"{section}: no table and no probe says whether {name} is supported")
-    return name in BY_HAND[section] or name in PARTLY.get(section, ())
+    return name in UNPROBED[section] or name in PARTIAL.get(section, ())
 
 
 def _check_names(catalog: Mapping[str, Any], known: Mapping[str, Mapping[str, bool]]) -> None:
-    """End the program when a table has a name that nobody has listed, or a note is for none."""
+    """Exit if a table or a note has a name that the catalog lacks."""
     wrong = []
     for key, listed in catalog.items():
         names = [name for names in listed["groups"].values() for name in names]
         allowed = {*names, *listed["beyond"], *UNLISTED.get(key, ())}
         wrong += [
-            f"{key}: {name} is in the code and not in docs/catalog.json"
+            f"{key}: {name} is in the code and not in catalog.json"
             for name, has in known.get(key, {}).items()
             if name not in allowed
             and not name.startswith("$_internal")
             and not (has and key in ("accumulators", "window_operators"))
         ]
-        noted = [*PARTLY.get(key, ()), *BY_HAND.get(key, ())]
+        noted = [*PARTIAL.get(key, ()), *UNPROBED.get(key, ())]
         wrong += [
-            f"{key}: a note on {name}, which docs/catalog.json does not have"
+            f"{key}: a note on {name}, which catalog.json does not have"
             for name in noted
             if name not in allowed
         ]
@@ -462,45 +449,22 @@ def _check_names(catalog: Mapping[str, Any], known: Mapping[str, Mapping[str, bo
         raise SystemExit("\n".join(wrong))
 
 
-# The page.
+HEAD: Final = """# Supported features
 
-HEAD: Final = """# Compatibility
+This page lists the features of MongoDB 8.2 Community Server and their status in PSDB. `make docs`
+generates it from the code and from a running server. See also
+[Differences from MongoDB](differences.md).
 
-What MongoDB 8.2's community server has, and what of it PSDB has. This page is written by
-`docs/generate.py` from the tables in the code and from what a running `psdb up` answers; a test
-compares them. Do not edit it.
-
-- **supported**: behaves as MongoDB documents it; differences are bugs.
-- **partly**: within the limits named.
-- **not yet**: refused with a clear error, mostly 238 (NotImplemented).
-
-To clients PSDB is MongoDB 8.2 (wire version 27). Programs written for 8.0 meet MongoDB's own
-changes: other codes for some malformed commands, and a few that are refused now (`$sample` of size
-0, a decimal `maxTimeMS` with a fraction, `$convert` between binary subtypes, unknown fields of
-`buildInfo` and `fsync`). `rawData` is refused on time series, which PSDB keeps without buckets.
-
-What was compared:
-
-| with | how much | where |
-|---|---|---|
-| MongoDB's recorded answers to single commands \
-| 40,491 on a member, 48 differ; a sample of 3,289 through a router over two shards \
-| `tests/integration/behaviour`, with a reason for each that differs |
-| the answers of MongoDB 8.0 and 8.3 to short sessions \
-| 640 commands, on a member and through a router \
-| `tests/integration/commands/answers.txt` |
-| its codes for each kind of value in the fields of commands | 10,692 values \
-| `tests/integration/commands/arguments.txt` |
-| the drivers' own test suites | PyMongo's, file by file \
-| [compatibility-suites.md](compatibility-suites.md) |
+- **Supported**: implemented. Any difference from MongoDB's behavior is a bug.
+- **Partial**: implemented within the stated limits.
+- **Unsupported**: not implemented. A request for it fails, usually with `NotImplemented (238)`.
 
 """
 
 
 def page(sections: Iterable[Section]) -> str:
-    """Write the page."""
     sections = list(sections)
-    lines = ["| | supported | partly | not yet |", "|---|---|---|---|"]
+    lines = ["| Area | Supported | Partial | Unsupported |", "|---|---|---|---|"]
     for section in sections:
         counts = [len(section.of(state)) for state in ("yes", "partly", "no")]
         title = f"[{section.title}](#{_anchor(section.title)})"
@@ -518,29 +482,17 @@ def _section_text(section: Section) -> str:
     parts = [f"\n## {section.title}\n"]
     yes = _by_group(section.of("yes"))
     if yes:
-        parts.append(_table("group", "supported", yes))
+        parts.append(_table("Group", "Supported", yes))
     partly = [(code(entry.name), entry.note) for _group, entry in section.of("partly")]
     if partly:
-        parts.append(_table("partly", "limits", partly))
-    silent = [(group, entry) for group, entry in section.of("no") if not _answered(entry)]
-    for note in dict.fromkeys(entry.note for _group, entry in silent):
-        rows = _by_group([(group, entry) for group, entry in silent if entry.note == note])
-        parts.append(_table("group", f"not yet{': ' if note else ''}{note}", rows))
-    answered = [
-        (code(entry.name), entry.note.removeprefix("answer: "))
-        for _group, entry in section.of("no")
-        if _answered(entry)
-    ]
-    if answered:
-        parts.append(_table("not yet", "what PSDB answers", answered))
+        parts.append(_table("Partial", "Limits", partly))
+    missing = [(code(entry.name), entry.note) for _group, entry in section.of("no")]
+    if missing:
+        parts.append(_table("Unsupported", "Note", missing))
     beyond = [f"{code(entry.name)} ({entry.note})" for _group, entry in section.of("beyond")]
     if beyond:
-        parts.append(f"Not of MongoDB 8.2's community server: {', '.join(beyond)}.\n")
+        parts.append(f"Not part of MongoDB 8.2 Community Server: {', '.join(beyond)}.\n")
     return "\n".join(parts)
-
-
-def _answered(entry: Entry) -> bool:
-    return entry.note.startswith("answer: ")
 
 
 def _by_group(found: list[tuple[str, Entry]]) -> list[tuple[str, str]]:
@@ -551,58 +503,10 @@ def _by_group(found: list[tuple[str, Entry]]) -> list[tuple[str, str]]:
 
 
 def code(name: str) -> str:
-    """Return a name as code; `|` would end a table's cell."""
+    """Format a name as code, escaping `|` for use in a table cell."""
     return f"`{name}`".replace("|", "\\|")
 
 
 def _table(left: str, right: str, rows: list[tuple[str, str]]) -> str:
     body = "".join(f"| {first} | {second} |\n" for first, second in rows)
     return f"| {left} | {right} |\n|---|---|\n{body}"
-
-
-# The program.
-
-
-def ask_own_server() -> Answers:
-    """Start a PSDB, ask the probes, stop it."""
-    import probes
-    from pymongo import MongoClient
-
-    from support.servers import Server
-
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        Server.up(Path(folder) / "data") as server,
-        MongoClient[Any](server.uri) as client,
-    ):
-        return probes.ask(client.psdb_probes)
-
-
-def main(arguments: list[str] | None = None, ask: Callable[[], Answers] = ask_own_server) -> int:
-    """Write or compare; return the exit code."""
-    import performance
-
-    parser = argparse.ArgumentParser(description="Write the generated pages.")
-    parser.add_argument("--check", action="store_true", help="write nothing, compare")
-    options = parser.parse_args(arguments)
-    readme = README.read_text(encoding="utf-8")
-    made = {
-        PAGE: page(build(ask())),
-        ROOT / "docs/performance.md": performance.page(),
-        README: performance.with_headline(readme, performance.headline()),
-    }
-    old = [
-        path
-        for path, text in made.items()
-        if not path.exists() or path.read_text(encoding="utf-8") != text
-    ]
-    for path in old:
-        if options.check:
-            sys.stderr.write(f"{path.relative_to(ROOT)} is old: run docs/generate.py\n")
-        else:
-            path.write_text(made[path], encoding="utf-8")
-    return int(options.check and bool(old))
-
-
-if __name__ == "__main__":
-    sys.exit(main())

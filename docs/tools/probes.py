@@ -1,10 +1,8 @@
-"""What a running PSDB is asked, where no table of the code says whether a name is supported.
+"""Feature probes: requests that show whether a running server supports a feature.
 
-A probe is a function of a database that raises `OperationFailure` when the server refuses. The
-page says what the server said, so it cannot promise what a user will not get.
+They cover the features that have no row in a command or operator table. A probe takes a database
+and raises `OperationFailure` if the server rejects the request or returns a wrong result.
 """
-
-# ruff: noqa: INP001 -- a folder of pages, no package
 
 from __future__ import annotations
 
@@ -36,7 +34,7 @@ TWO: Final = "function(a, b) { return a + b; }"
 
 
 def prepare(db: Database[Any]) -> None:
-    """Give the probes something to look at."""
+    """Create the collections that the probes query."""
     db.client.drop_database(db.name)
     db.things.insert_many(
         [
@@ -78,7 +76,7 @@ def update(spec: Any, **options: Any) -> Probe:
 
 
 def index(*keys: tuple[str, Any], **options: Any) -> Probe:
-    """Probe an index on a collection of its own."""
+    """Probe an index on an empty collection."""
 
     def probe(db: Database[Any]) -> None:
         db.drop_collection("indexed")
@@ -98,7 +96,7 @@ def create(**options: Any) -> Probe:
 
 
 def value(kind: int, encoded: bytes) -> Probe:
-    """Probe a BSON value: stored, it must come back bit for bit."""
+    """Probe a BSON value, which must round-trip unchanged."""
     element = bytes([kind]) + b"v\0" + encoded
     body = b"\x10_id\0\x09\0\0\0" + element + b"\0"
     raw = (len(body) + 4).to_bytes(4, "little") + body
@@ -111,7 +109,7 @@ def value(kind: int, encoded: bytes) -> Probe:
         found = stored.find_one({"_id": 9})
         assert found is not None
         if found.raw != raw:
-            raise OperationFailure("it comes back changed")
+            raise OperationFailure("the value changed in storage")
 
     return probe
 
@@ -122,7 +120,7 @@ def binary(subtype: int, data: bytes) -> Probe:
 
 
 def read_at(level: str | None, **more: Any) -> Probe:
-    """Probe a read concern; further fields are functions of the client."""
+    """Probe a read concern. Each extra field is a function of the database."""
 
     def probe(db: Database[Any]) -> None:
         fields = {name: made(db) for name, made in more.items()}
@@ -133,7 +131,7 @@ def read_at(level: str | None, **more: Any) -> Probe:
 
 
 def write_with(**concern: Any) -> Probe:
-    """Probe a write concern; an error after the write counts too."""
+    """Probe a write concern. A write concern error counts as a failure."""
     return lambda db: db.get_collection(
         "written", write_concern=WriteConcern(**concern)
     ).insert_one({})
@@ -144,9 +142,9 @@ def reading(mode: Any) -> Probe:
     return lambda db: db.get_collection("things", read_preference=mode).find_one()
 
 
-def _expect(met: object, complaint: str) -> None:
+def _expect(met: object, message: str) -> None:
     if not met:
-        raise OperationFailure(complaint)
+        raise OperationFailure(message)
 
 
 def _order(db: Database[Any]) -> None:
@@ -162,7 +160,7 @@ def _equality(db: Database[Any]) -> None:
     db.mixed.drop()
     numbers = [1, 1.0, bson.Int64(1), bson.Decimal128("1")]
     db.mixed.insert_many({"v": v} for v in numbers)
-    _expect(db.mixed.count_documents({"v": 1}) == len(numbers), "they are not equal")
+    _expect(db.mixed.count_documents({"v": 1}) == len(numbers), "the numbers are not equal")
 
 
 def _generated(db: Database[Any]) -> None:
@@ -170,14 +168,14 @@ def _generated(db: Database[Any]) -> None:
     db.command({"insert": "mixed", "documents": [{"a": 1}, {"a": 2, "_id": 3}]})
     rows = list(db.mixed.find())
     _expect([next(iter(row)) for row in rows] == ["_id", "_id"], "_id is not first")
-    _expect(type(rows[0]["_id"]) is bson.ObjectId, "no ObjectId was made")
+    _expect(type(rows[0]["_id"]) is bson.ObjectId, "no ObjectId was generated")
 
 
 def _filled(db: Database[Any]) -> None:
     db.mixed.drop()
     db.mixed.insert_one({"t": bson.Timestamp(0, 0)})
     row = db.mixed.find_one()
-    _expect(row is not None and row["t"].time > 0, "it is not filled")
+    _expect(row is not None and row["t"].time > 0, "the empty timestamp was not replaced")
 
 
 def _now(db: Database[Any]) -> Any:
@@ -188,7 +186,7 @@ def _transaction(db: Database[Any]) -> None:
     with db.client.start_session() as session, session.start_transaction():
         db.things.insert_one({"_id": "transaction"}, session=session)
     if db.things.delete_one({"_id": "transaction"}).deleted_count != 1:
-        raise OperationFailure("what was committed is not there")
+        raise OperationFailure("the committed document is missing")
 
 
 def _causal(db: Database[Any]) -> None:
@@ -196,7 +194,7 @@ def _causal(db: Database[Any]) -> None:
         db.things.insert_one({"_id": "causal"}, session=session)
         majority = db.get_collection("things", read_concern=ReadConcern("majority"))
         if majority.find_one({"_id": "causal"}, session=session) is None:
-            raise OperationFailure("the own write is not seen")
+            raise OperationFailure("the session does not see its own write")
         db.things.delete_one({"_id": "causal"}, session=session)
 
 
@@ -209,10 +207,10 @@ def _retried(db: Database[Any]) -> None:
     with db.client.start_session() as session:
         number = {"lsid": session.session_id, "txnNumber": bson.Int64(7)}
         command = {"insert": "written", "documents": [{"_id": "retried"}], **number}
-        session._materialize()  # noqa: SLF001 -- an explicit number is what is asked about
+        session._materialize()  # noqa: SLF001 -- needed to send an explicit txnNumber
         db.command(command, codec_options=db.codec_options)
         if db.command(command)["n"] != 1:
-            raise OperationFailure("the retry is not answered as the first time")
+            raise OperationFailure("the retry returned a different result")
 
 
 def _watch(
@@ -538,11 +536,11 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
         "implicit default majority": lambda db: db.written.insert_one({}),
     },
 }
-"""By section and name of the catalog."""
+"""The probes by catalog section and feature name."""
 
 
-def ask(db: Database[Any]) -> dict[str, dict[str, str | None]]:
-    """Run all probes; return None for a name that works, else the server's own words."""
+def run(db: Database[Any]) -> dict[str, dict[str, str | None]]:
+    """Run all probes. The result is None for a feature that works, otherwise the error message."""
     prepare(db)
     answers: dict[str, dict[str, str | None]] = {}
     for section, probes in PROBES.items():

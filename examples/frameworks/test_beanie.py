@@ -1,4 +1,4 @@
-"""Beanie: its documents live in the async database of each test."""
+"""Beanie: initialize the document models on each test's async database."""
 
 from typing import Any
 
@@ -9,8 +9,6 @@ pytest_asyncio = pytest.importorskip("pytest_asyncio")
 
 
 class Order(beanie.Document):
-    """An order."""
-
     item: str
 
 
@@ -20,7 +18,7 @@ async def _documents(async_mongo_db: Any) -> None:
 
 
 @pytest.mark.asyncio
-async def test_an_order_is_kept() -> None:
+async def test_an_order_is_saved() -> None:
     await Order(item="lamp").insert()
     found = await Order.find_one(Order.item == "lamp")
     assert found is not None

@@ -1,4 +1,4 @@
-"""Django with django-mongodb-backend: settings by the replica set's connection string."""
+"""Django with django-mongodb-backend: point the settings at the replica set."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -13,7 +13,7 @@ pytest.importorskip("django_mongodb_backend")
 
 @pytest.fixture(scope="module")
 def order(psdb_replica_set: ReplicaSet) -> Iterator[Any]:
-    """Configure Django, make the table of a model, and give the model."""
+    """Configure Django, create a model's collection, and yield the model."""
     from django.conf import settings
 
     settings.configure(
@@ -46,7 +46,7 @@ def test_orders_are_found_by_their_items(order: Any) -> None:
 
     order.objects.create(item="lamp")
     order.objects.create(item="desk")
-    assert [one.item for one in order.objects.filter(item__startswith="la")] == ["lamp"]
+    assert [row.item for row in order.objects.filter(item__startswith="la")] == ["lamp"]
     with pytest.raises(IntegrityError):
         order.objects.create(item="lamp")
     assert order.objects.count() == 2

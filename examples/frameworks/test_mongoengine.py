@@ -1,4 +1,4 @@
-"""MongoEngine: the connection string of the replica set, and a database for each test."""
+"""MongoEngine: connect to the replica set, with a separate database for each test."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -11,8 +11,6 @@ mongoengine = pytest.importorskip("mongoengine")
 
 
 class Order(mongoengine.Document):
-    """An order."""
-
     item = mongoengine.StringField(unique=True)
 
 
@@ -23,7 +21,7 @@ def _connection(psdb_replica_set: ReplicaSet, mongo_db: Any) -> Iterator[None]:
     mongoengine.disconnect()
 
 
-def test_an_order_is_kept_once() -> None:
+def test_a_duplicate_order_is_rejected() -> None:
     Order(item="lamp").save()
     with pytest.raises(mongoengine.NotUniqueError):
         Order(item="lamp").save()

@@ -1,4 +1,4 @@
-"""Motor: a client of its own by the replica set's connection string."""
+"""Motor: create a client from the replica set's connection string."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A shop whose orders take from the stock: a transaction for each, and a stream of those placed."""
+"""A small shop that places orders in transactions and follows them with a change stream."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from pymongo.database import Database
 
 
 class SoldOutError(Exception):
-    """There is less in stock than was ordered."""
+    """The order exceeds the stock."""
 
 
 def place_order(client: MongoClient[Any], item: str, count: int, database: str = "shop") -> Any:
-    """Take items from the stock and keep the order, both or neither; return the order's `_id`."""
+    """Reduce the stock and record the order in one transaction. Return the order's `_id`."""
     shop = client[database]
 
     def work(session: ClientSession) -> Any:
@@ -32,7 +32,7 @@ def place_order(client: MongoClient[Any], item: str, count: int, database: str =
 
 
 async def place_order_async(client: AsyncMongoClient[Any], item: str, count: int) -> Any:
-    """As `place_order`."""
+    """The async version of `place_order`."""
     shop = client.shop
 
     async def work(session: AsyncClientSession) -> Any:
@@ -49,8 +49,8 @@ async def place_order_async(client: AsyncMongoClient[Any], item: str, count: int
 
 
 def placed_orders(shop: Database[Any]) -> Generator[dict[str, Any], None, None]:
-    """Give each order that is placed from now on, over failovers too."""
+    """Yield an empty dict once the stream is open, then every new order, across failovers."""
     with shop.orders.watch([{"$match": {"operationType": "insert"}}]) as stream:
-        yield {}  # it has begun
+        yield {}
         for event in stream:
             yield event["fullDocument"]

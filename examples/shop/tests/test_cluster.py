@@ -1,4 +1,4 @@
-"""Customers on two shards: losing one must not take the others' customers away."""
+"""Losing one shard must not affect the customers on the other."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from psdb.testing import ShardedCluster
 
 @pytest.fixture
 def client(psdb_cluster: ShardedCluster) -> MongoClient[Any]:
-    """Give a client of the cluster, with customers 0 to 9 on one shard and 10 to 19 on another."""
+    """Return a client, with customers 0 to 9 on one shard and 10 to 19 on the other."""
     psdb_cluster.reset()
     client = psdb_cluster.client()
     admin = client.admin
@@ -25,7 +25,7 @@ def client(psdb_cluster: ShardedCluster) -> MongoClient[Any]:
     return client
 
 
-def test_a_lost_shard_takes_its_own_customers_only(
+def test_a_lost_shard_affects_only_its_customers(
     client: MongoClient[Any], psdb_cluster: ShardedCluster
 ) -> None:
     customers = client.shop.customers

@@ -1,4 +1,4 @@
-"""The shop on a replica set whose members fail."""
+"""Tests of the shop on a replica set whose members fail."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from shop import SoldOutError, place_order, place_order_async, placed_orders
 
 @pytest.fixture
 def shop(mongo_db: Database[Any]) -> Database[Any]:
-    """Give a shop with ten lamps."""
+    """Return a shop database with ten lamps in stock."""
     mongo_db.stock.insert_one({"_id": "lamp", "count": 10})
     mongo_db.create_collection("orders")
     return mongo_db
 
 
-def test_an_order_takes_from_the_stock_or_is_not_kept(shop: Database[Any]) -> None:
+def test_an_order_is_atomic(shop: Database[Any]) -> None:
     place_order(shop.client, "lamp", 7, shop.name)
     with pytest.raises(SoldOutError):
         place_order(shop.client, "lamp", 7, shop.name)
@@ -35,9 +35,7 @@ def test_an_order_survives_a_step_down(shop: Database[Any], psdb_faults: Replica
     assert shop.orders.count_documents({}) == 2
 
 
-def test_orders_are_told_over_the_loss_of_the_primary(
-    shop: Database[Any], psdb_faults: ReplicaSet
-) -> None:
+def test_the_order_stream_survives_a_failover(shop: Database[Any], psdb_faults: ReplicaSet) -> None:
     client = psdb_faults.client(serverSelectionTimeoutMS=2000)
     orders = placed_orders(client[shop.name])
     next(orders)
@@ -49,7 +47,7 @@ def test_orders_are_told_over_the_loss_of_the_primary(
     orders.close()
 
 
-def test_async_code_over_a_step_down(psdb_replica_set: ReplicaSet) -> None:
+def test_an_async_order_survives_a_step_down(psdb_replica_set: ReplicaSet) -> None:
     async def run() -> None:
         async with psdb_replica_set.async_client() as client:
             await client.drop_database("shop")

@@ -50,5 +50,5 @@ def test_two_work_trees_are_measured(
     monkeypatch.setattr(against, "OPERATIONS", dict.fromkeys(against.OPERATIONS, 1))
     found = against.compare(ROOT, ROOT, rounds=3)
     assert list(found) == ["ping", "find_one", "insert_one", "update_one", "insert_many"]
-    assert all(ratio["waited"].value > 0 for ratio in found.values())
+    assert all(ratio["latency"].value > 0 for ratio in found.values())
     assert "new/old of 3 rounds" in capsys.readouterr().out

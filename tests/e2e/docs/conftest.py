@@ -1,4 +1,4 @@
-"""One cluster with the real data in it, loaded by the example as docs/first-session.md says."""
+"""A server with the sample data of `docs/getting-started.md`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SCRIPT = Path(__file__).resolve().parents[3] / "examples/load_real_data.py"
 
 @pytest.fixture(scope="session")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """Give a cluster in a folder where the page's relative paths are right."""
+    """Yield a server whose data directory has the name that the tutorial uses."""
     with Server.up(tmp_path_factory.mktemp("session") / "psdb-data") as server:
         done = subprocess.run(
             [sys.executable, str(SCRIPT), "--uri", server.uri],

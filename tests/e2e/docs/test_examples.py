@@ -1,4 +1,4 @@
-"""The example that loads real data, and questions to it answered by PSDB and by plain Python."""
+"""Queries on the sample data, compared with the same computation in plain Python."""
 
 from __future__ import annotations
 

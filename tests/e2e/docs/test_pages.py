@@ -1,23 +1,33 @@
-"""The pages of `docs/` against the code they speak of."""
+"""The statements of the manual that can be checked against the code."""
 
 from __future__ import annotations
 
 import argparse
 import ast
 import re
+import shlex
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-ARCHITECTURE = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
-OPERATIONS = (ROOT / "docs/operations.md").read_text(encoding="utf-8")
-CONTRIBUTING = (ROOT / "docs/contributing.md").read_text(encoding="utf-8")
 PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
     for path in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 }
+ARCHITECTURE = PAGES["docs/internals/architecture.md"]
+CLI = PAGES["docs/reference/cli.md"]
+CONTRIBUTING = PAGES["docs/contributing.md"]
+ERRORS = PAGES["docs/reference/errors.md"]
+RUNNING = PAGES["docs/guides/running.md"]
+SOURCE_MAP = PAGES["docs/internals/source-map.md"]
+SOURCE_ROOTS = (".", "lib", "router", "shardsvr", "configsvr")
+
+
+def section(text: str, heading: str) -> str:
+    return text.split(f"\n## {heading}\n", 1)[1].split("\n## ", 1)[0]
 
 
 def defined(path: Path) -> set[str]:
@@ -48,17 +58,19 @@ def test_places_in_the_code_exist(page: str) -> None:
         elif place and place not in defined(path):
             wrong.append(f"{name}:{place}")
     assert not wrong, "\n".join(wrong)
-    assert page != "docs/architecture.md" or len(places) > 40
+    assert page != "docs/internals/source-map.md" or len(places) > 10
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if "decisions/" not in page])
-def test_folders_exist(page: str) -> None:
+@pytest.mark.parametrize("page", PAGES)
+def test_directories_exist(page: str) -> None:
     for name in re.findall(r"`((?:[a-z_]+/)+)`", PAGES[page]):
         assert (ROOT / name).is_dir(), name
 
 
 def test_every_package_is_described() -> None:
-    packages = [path.parent.name for path in ROOT.glob("*/__init__.py")]
+    packages = [
+        path.parent.name for root in SOURCE_ROOTS for path in ROOT.glob(f"{root}/*/__init__.py")
+    ]
     assert len(packages) > 8
     for name in packages:
         assert f"| `{name}` |" in ARCHITECTURE, name
@@ -84,14 +96,38 @@ def flags_of(command: str) -> set[str]:
 
 
 def test_every_flag_is_described_and_no_other() -> None:
-    shown = {
-        flag for command in ("up", "router", "shardsvr", "configsvr") for flag in flags_of(command)
-    } - {"--help"}
-    table = OPERATIONS.split("\n## Flags", 1)[1].split("\n## ", 1)[0]
-    table += (ROOT / "docs/security.md").read_text(encoding="utf-8").split("\n## TLS", 1)[1]
-    rows = [line for line in table.splitlines() if line.startswith("| `-")]
-    described = {flag for row in rows for flag in re.findall(r"--\w+", row.split("|")[1])}
-    assert described == shown
+    commands = re.findall(r"^## psdb (\w+)$", CLI, re.MULTILINE)
+    assert {"up", "router", "shardsvr", "configsvr"} < set(commands)
+    for command in commands:
+        text = section(CLI, f"psdb {command}")
+        for shared in re.findall(r"\[(\w+ options)\]\(#", text):
+            text += section(CLI, shared.capitalize())
+        rows = [line for line in text.splitlines() if line.startswith("| `-")]
+        described = {flag for row in rows for flag in re.findall(r"--[\w-]+", row.split("`")[1])}
+        assert described == flags_of(command) - {"--help"}, command
+
+
+def test_documented_command_lines_parse() -> None:
+    from psdb.cli.options import build_parser
+
+    lines = [
+        line
+        for text in PAGES.values()
+        for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+        for line in block.replace("\\\n", " ").splitlines()
+        if line.startswith("psdb ")
+    ]
+    assert len(lines) > 20
+    for line in lines:
+        build_parser().parse_args(shlex.split(line, comments=True)[1:])
+
+
+def test_error_names_match_their_codes() -> None:
+    from psdb_base.errors import code_name
+
+    pairs = re.findall(r"`([A-Z]\w+) \((\d+)\)`", "".join(PAGES.values()))
+    assert len(pairs) > 20
+    assert {(name, code) for name, code in pairs if code_name(int(code)) != name} == set()
 
 
 def test_defaults_are_the_codes_own() -> None:
@@ -99,11 +135,11 @@ def test_defaults_are_the_codes_own() -> None:
     from psdb_store.options import StoreOptions
 
     for port in DEFAULT_PORTS.values():
-        assert str(port) in OPERATIONS
+        assert str(port) in RUNNING
     options = StoreOptions()
-    assert f"{options.checkpoint_seconds:g} seconds" in OPERATIONS
-    assert f"{options.checkpoint_log_bytes // 2**20} MiB" in OPERATIONS
-    assert f"{options.oplog_bytes // 2**20} MiB" in OPERATIONS
+    assert f"{options.checkpoint_seconds:g} seconds" in RUNNING
+    assert f"{options.checkpoint_log_bytes // 2**20} MiB" in RUNNING
+    assert f"{options.oplog_bytes // 2**20} MiB" in RUNNING
 
 
 def test_every_exit_code_is_described() -> None:
@@ -117,23 +153,33 @@ def test_every_exit_code_is_described() -> None:
             for name, value in vars(module).items()
             if name.startswith("EXIT_") and isinstance(value, int)
         }
-    table = OPERATIONS.split("\n## Exit codes", 1)[1].split("\n## ", 1)[0]
+    table = section(ERRORS, "Exit codes")
     assert {int(code) for code in re.findall(r"^\| (\d+) ", table, re.MULTILINE)} == codes
 
 
 def test_every_log_id_of_the_store_is_described() -> None:
-    text = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "psdb_store").rglob("*.py"))
+    text = "".join(
+        path.read_text(encoding="utf-8") for path in (ROOT / "lib/psdb_store").rglob("*.py")
+    )
     ids = set(re.findall(r"\b(7100\d{3})\b", text))
     assert ids
-    assert ids <= set(re.findall(r"\b(7100\d{3})\b", OPERATIONS))
+    assert ids <= set(re.findall(r"\b(7100\d{3})\b", ERRORS))
 
 
 def test_parameters_that_can_be_set_are_described() -> None:
     from psdb_server.parameters import PARAMETERS
 
     settable = {name for name, row in PARAMETERS.items() if row.at_startup or row.at_runtime}
-    section = OPERATIONS.split("\n## Flags", 1)[1].split("\n## ", 1)[0]
-    assert settable <= set(re.findall(r"`(\w+)`", section))
+    text = PAGES["docs/reference/parameters.md"]
+    without_effect = {name for name in settable if PARAMETERS[name].idle}
+    assert without_effect == set(re.findall(r"`(\w+)`", section(text, "Parameters without effect")))
+    rows = re.findall(r"^\| `(\w+)` \|(.*?)\| (.*?) \|", section(text, "Parameters"), re.MULTILINE)
+    assert {name for name, _, _ in rows} == settable - without_effect
+    times = {"any time": (True, True), "startup": (True, False), "run time": (False, True)}
+    for name, default, when in rows:
+        parameter = PARAMETERS[name]
+        assert default.strip() in ("", str(parameter.default).lower()), name
+        assert times[when] == (parameter.at_startup, parameter.at_runtime), name
 
 
 def anchors(text: str) -> set[str]:
@@ -158,16 +204,24 @@ def test_links_lead_somewhere() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_every_folder_is_described() -> None:
+@pytest.mark.slow
+def test_the_site_builds_in_strict_mode(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", str(tmp_path)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "index.html").exists()
+
+
+def test_every_directory_is_described() -> None:
     done = subprocess.run(
         ["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False
     )
     if done.returncode:
         pytest.skip("not a git checkout")
     files = [name.split("/") for name in done.stdout.splitlines()]
-    folders = {parts[0] for parts in files if len(parts) > 1 and not parts[0].startswith(".")}
+    directories = {parts[0] for parts in files if len(parts) > 1 and not parts[0].startswith(".")}
     areas = {parts[1] for parts in files if parts[0] == "tests" and len(parts) > 2}
     assert areas
-    missing = [name for name in sorted(folders) if f"`{name}/`" not in CONTRIBUTING]
+    missing = [name for name in sorted(directories) if f"`{name}/`" not in SOURCE_MAP]
     missing += [name for name in sorted(areas) if f"`tests/{name}`" not in CONTRIBUTING]
     assert not missing

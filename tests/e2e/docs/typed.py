@@ -1,4 +1,4 @@
-"""Code blocks of pages, typed as written."""
+"""Extracts code blocks from the manual and runs them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def blocks(page: str, language: str, heading: str) -> list[str]:
 
 
 def run_python(block: str, ports: dict[str, int], names: dict[str, object]) -> None:
-    """Run a block as typed at Python's prompt; fail where it shows something else."""
+    """Run a block as a doctest, with the documented ports replaced by real ones."""
     for written, real in ports.items():
         block = block.replace(f"127.0.0.1:{written}", f"127.0.0.1:{real}")
     test = doctest.DocTestParser().get_doctest(block, names, "page", "page", 0)
@@ -33,7 +33,7 @@ def run_python(block: str, ports: dict[str, int], names: dict[str, object]) -> N
 
 @contextlib.contextmanager
 def session() -> Iterator[dict[str, object]]:
-    """Give the names of a Python session; close the clients that it leaves open."""
+    """Yield the namespace of a Python session, and close its clients afterward."""
     names: dict[str, object] = {}
     try:
         yield names

@@ -1,4 +1,4 @@
-"""docs/internals/decisions: numbered through, in one form, and every reference leads to the one it means."""
+"""The design decisions are numbered consecutively, share one form, and are cited correctly."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-DECISIONS = sorted((ROOT / "docs/internals/decisions").iterdir())
+DECISIONS = sorted((ROOT / "docs/internals/decisions").glob("0*.md"))
 NUMBERS = {path.name[:4] for path in DECISIONS}
 SEARCHED = (".md", ".py", ".toml", ".yaml", ".sh")
 
@@ -22,13 +22,18 @@ def test_numbers_have_no_gaps_and_no_doubles() -> None:
 
 
 @pytest.mark.parametrize("path", DECISIONS, ids=lambda path: path.stem)
-def test_a_decision_tells_context_decision_and_price(path: Path) -> None:
+def test_a_decision_has_the_standard_sections(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     assert re.match(rf"# {path.name[:4]}: \S", text), "the title begins with the number"
     heads = re.findall(r"^#+ (.*)$", text, re.MULTILINE)[1:]
-    assert heads == ["Context", "Decision", "Price"]
+    assert heads == ["Context", "Decision", "Consequences"]
     bodies = re.split(r"^#+ .*$", text, flags=re.MULTILINE)[2:]
     assert all(len(body.split()) > 3 for body in bodies)
+
+
+def test_the_index_lists_every_decision() -> None:
+    index = DECISIONS[0].with_name("index.md").read_text(encoding="utf-8")
+    assert re.findall(r"\]\((\d{4}-[\w-]+\.md)\)", index) == [path.name for path in DECISIONS]
 
 
 def references(text: str) -> list[tuple[str, str]]:

@@ -1,0 +1,65 @@
+"""Regenerate the pages of the manual that are derived from code and measurements.
+
+    .venv/bin/python docs/tools/generate.py            write the pages
+    .venv/bin/python docs/tools/generate.py --check    exit with 1 if a page is out of date
+
+`make docs` runs this program and then builds the site.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+import cli_reference
+import compatibility
+import performance
+import probes
+import python_reference
+from pymongo import MongoClient
+
+from psdb.testing import ShardedCluster
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+REFERENCE: Final = ROOT / "docs/reference"
+README: Final = ROOT / "README.md"
+
+
+def probe_new_server() -> compatibility.Answers:
+    """Run the feature probes against a temporary cluster with one shard."""
+    with ShardedCluster(shards=1) as cluster, MongoClient[Any](cluster.uri) as client:
+        return probes.run(client.psdb_probes)
+
+
+def pages(answers: compatibility.Answers) -> dict[Path, str]:
+    """Return the current text of every generated file."""
+    return {
+        REFERENCE / "cli.md": cli_reference.page(),
+        REFERENCE / "compatibility.md": compatibility.page(compatibility.build(answers)),
+        REFERENCE / "performance.md": performance.page(),
+        REFERENCE / "python-api.md": python_reference.page(),
+        README: performance.with_headline(README.read_text("utf-8"), performance.headline()),
+    }
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Regenerate the reference pages.")
+    parser.add_argument("--check", action="store_true", help="report stale pages; write nothing")
+    options = parser.parse_args()
+    stale = {
+        path: text
+        for path, text in pages(probe_new_server()).items()
+        if not path.exists() or path.read_text("utf-8") != text
+    }
+    for path, text in stale.items():
+        if options.check:
+            sys.stderr.write(f"{path.relative_to(ROOT)} is out of date: run `make docs`\n")
+        else:
+            path.write_text(text, "utf-8")
+    return int(options.check and bool(stale))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

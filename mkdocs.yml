@@ -1,0 +1,69 @@
+site_name: PSDB
+site_description: A MongoDB-compatible sharded document database in Python
+strict: true
+use_directory_urls: false  # the built site also works when opened from disk
+
+theme:
+  name: readthedocs
+  highlightjs: false  # it would be loaded from a CDN
+
+exclude_docs: |
+  /tools/
+
+not_in_nav: |
+  /internals/decisions/0*.md
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Overview: index.md
+  - getting-started.md
+  - Testing:
+      - guides/pytest.md
+      - guides/other-runners.md
+      - guides/faults.md
+      - guides/migrating-from-mongomock.md
+  - Operating:
+      - guides/running.md
+      - guides/replica-sets.md
+      - guides/sharding.md
+      - guides/external-shards.md
+      - guides/containers.md
+      - Security: security.md
+      - guides/backup.md
+      - guides/import-export.md
+      - guides/migrating-from-mongodb.md
+      - guides/monitoring.md
+      - guides/upgrading.md
+      - guides/troubleshooting.md
+  - Reference:
+      - reference/cli.md
+      - reference/python-api.md
+      - reference/parameters.md
+      - reference/errors.md
+      - reference/differences.md
+      - reference/compatibility.md
+      - reference/driver-tests.md
+      - reference/limits.md
+      - reference/performance.md
+      - reference/scale.md
+      - reference/formats.md
+      - reference/public-api.md
+  - Internals:
+      - internals/architecture.md
+      - internals/source-map.md
+      - internals/requests.md
+      - internals/storage.md
+      - internals/replication.md
+      - internals/transactions.md
+      - internals/change-streams.md
+      - internals/sharding.md
+      - internals/tools.md
+      - internals/simulation.md
+      - internals/reliability.md
+      - internals/decisions/index.md
+      - contributing.md

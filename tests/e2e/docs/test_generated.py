@@ -1,0 +1,87 @@
+"""The generated pages match the code, the benchmark results and a running server."""
+
+from __future__ import annotations
+
+import importlib
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pymongo import MongoClient
+
+from support.servers import Server
+
+ROOT = Path(__file__).resolve().parents[3]
+
+with pytest.MonkeyPatch.context() as patch:
+    patch.syspath_prepend(ROOT / "docs/tools")
+    compatibility, generate, performance, probes = map(
+        importlib.import_module, ("compatibility", "generate", "performance", "probes")
+    )
+
+
+@pytest.fixture(scope="module")
+def answers(server: Server) -> Iterator[Any]:
+    with MongoClient(server.uri) as client:
+        yield probes.run(client.psdb_probes)
+
+
+def test_generated_pages_are_up_to_date(answers: Any) -> None:
+    for path, text in generate.pages(answers).items():
+        assert path.read_text(encoding="utf-8") == text, f"{path.name} is stale: run `make docs`"
+
+
+def test_no_feature_has_two_statuses(answers: Any) -> None:
+    statuses: dict[str, set[bool]] = {}
+    for section in compatibility.build(answers):
+        for _group, entry in section.of("yes", "partly", "no"):
+            statuses.setdefault(entry.name, set()).add(entry.state == "no")
+    assert [name for name, found in statuses.items() if len(found) > 1] == []
+
+
+def test_the_python_reference_lists_every_public_member() -> None:
+    import psdb.testing
+
+    headings = re.findall(r"^#+ (.*)$", generate.python_reference.page(), re.MULTILINE)
+    for name in psdb.testing.__all__:
+        assert name in headings
+        for member in set(dir(getattr(psdb.testing, name))) - set(dir(Exception)):
+            assert member[0] == "_" or member in headings or f"{name}.{member}" in headings
+
+
+def test_refusals_are_mongodb_errors_with_a_code(answers: Any) -> None:
+    texts = [text for section in answers.values() for text in section.values() if text]
+    assert texts
+    assert all(text.endswith(")") and "InternalError" not in text for text in texts)
+    assert not [text for text in texts if text.endswith("(1)")]
+
+
+def test_a_name_missing_from_the_catalog_is_an_error(
+    answers: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from psdb_query.updates import table
+
+    monkeypatch.setitem(table.MODIFIERS, "$nobody", table.MODIFIERS["$set"])
+    with pytest.raises(SystemExit, match=r"update_operators: \$nobody"):
+        compatibility.build(answers)
+
+
+def test_an_unimplemented_operator_is_listed_as_unsupported(
+    answers: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from psdb_query.expressions import table
+
+    monkeypatch.setitem(table.OPERATORS, "$add", None)
+    (expressions,) = [s for s in compatibility.build(answers) if s.title == "Expressions"]
+    assert ("arithmetic", "$add") in [(g, e.name) for g, e in expressions.of("no")]
+    assert ("arithmetic", "$subtract") in [(g, e.name) for g, e in expressions.of("yes")]
+
+
+def test_only_the_figures_of_the_readme_are_replaced() -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    made = performance.with_headline(readme, "- a figure\n")
+    assert f"-->\n- a figure\n{performance.END}" in made
+    assert made.split(performance.BEGIN)[0] == readme.split(performance.BEGIN)[0]
+    assert made.split(performance.END)[1] == readme.split(performance.END)[1]
