@@ -1,38 +1,49 @@
-# Everything a newcomer needs: `make run` starts PSDB, `make test` runs the tests.
+# `make run` starts PSDB, `make test` tests it, and `make help` lists the other targets.
 PYTHON ?= python3.11
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+WORKERS ?= 2
+SEED ?= 0
+PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 
-# The tests start hundreds of processes; without these files each compiles all its modules anew.
+# The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run test test-all lint bench bench-scale soak compat docs lock clean
+.PHONY: help install run quick test test-slice test-all coverage replay soak compat tools lint \
+  format docs bench bench-scale lock clean
 
 help:
-	@echo "make run      start PSDB on mongodb://127.0.0.1:27017, with a dashboard (installs into .venv first)"
-	@echo "make test     run the tests, with a slice of the long ones"
-	@echo "make test-all run the tests with all their seeds, examples and recorded cases"
-	@echo "make lint     check the code (ruff, mypy)"
-	@echo "make bench    measure against a null server, write bench/results.json;"
-	@echo "              with AGAINST=PATH against another work tree instead"
-	@echo "make bench-scale  measure sharded clusters, write docs/reference/scale.md"
-	@echo "make soak     run the long tests"
-	@echo "make compat   run the drivers' own test suites"
-	@echo "make docs     regenerate the reference pages and build the manual in site/"
-	@echo "make lock     pin the dependencies anew"
-	@echo "make clean    remove what make has made; the data in psdb-data stay"
+	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
+	@echo "make quick        run ruff and the fast unit tests"
+	@echo "make test         run the tests, with a sample of the long repetitions"
+	@echo "make test-slice   run a quarter of the long tests, selected by SEED=N"
+	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
+	@echo "make coverage     run make test and report branch coverage, including servers"
+	@echo "make replay       rerun a simulation, e.g. ARGS=\"sharded --seed 25 --log\""
+	@echo "make soak         run the randomized tests for hours"
+	@echo "make compat       run PyMongo's own test suite against PSDB"
+	@echo "make tools        install mongosh and the MongoDB database tools for the tests"
+	@echo "make lint         check style, import layers and types"
+	@echo "make format       format the code and apply safe lint fixes"
+	@echo "make docs         regenerate the reference pages and build the manual in site/"
+	@echo "make bench        benchmark against a null server, or another checkout (AGAINST=PATH)"
+	@echo "make bench-scale  benchmark sharded clusters and write docs/reference/scale.md"
+	@echo "make lock         regenerate requirements.lock"
+	@echo "make clean        remove .venv, caches and build output, but not psdb-data"
+	@echo "The test targets pass ARGS to pytest, e.g. make test ARGS=--random-order"
 
 install: $(STAMP)
 
-# The fallback to python3 serves machines where 3.11 or newer has no versioned name.
+# Fall back to python3 on machines that have no python3.11.
 $(STAMP): pyproject.toml requirements.lock
 	@PY=$$(command -v $(PYTHON) || command -v python3); \
 	$$PY -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 	  || { echo "PSDB needs Python 3.11 or newer"; exit 1; }; \
 	test -x $(BIN)/python || $$PY -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
-	@# An older checkout was installed as "psdb", with all its folders on Python's path.
+	@# Older checkouts installed the distribution as "psdb", whose import paths would conflict.
 	@$(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb 2>/dev/null || true
 	$(BIN)/python -m pip install -qq --disable-pip-version-check --no-deps --no-build-isolation -e .
 	@touch $(STAMP)
@@ -40,12 +51,36 @@ $(STAMP): pyproject.toml requirements.lock
 run: install
 	$(BIN)/psdb up --dashboard
 
-test: install
-	@bash tests/tools.sh
-	$(BIN)/python -m pytest -q --numprocesses 2 --dist loadfile --no-loadscope-reorder
+quick: install
+	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
+	$(PYTEST) --quick tests/unit $(ARGS)
 
-test-all:
-	PSDB_WHOLE=1 $(MAKE) test
+test: install
+	$(PYTEST) --directory-times $(ARGS)
+
+test-slice: install
+	$(PYTEST) --long-slice $(SEED) $(ARGS)
+
+test-all: install tools
+	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
+
+# Tracing slows the servers, so a test with a time limit can fail. The report is written anyway.
+coverage: install
+	rm -rf .cache/coverage
+	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) --timeout 600 $(ARGS); \
+	status=$$?; $(BIN)/coverage combine --quiet && $(BIN)/coverage html --quiet \
+	  && $(BIN)/coverage report && exit $$status
+
+replay: install
+	@PYTHONPATH=tests $(BIN)/python -m sim.replay $(ARGS)
+
+tools:
+	@bash tests/tools.sh
+
+format: install
+	$(BIN)/ruff check --fix-only .
+	$(BIN)/ruff format .
 
 lint: install
 	$(BIN)/ruff check .
@@ -59,7 +94,7 @@ bench: install
 bench-scale: install
 	$(BIN)/python bench/scale.py
 
-soak: install
+soak: install tools
 	$(BIN)/python tests/soak.py
 
 compat: install
@@ -74,5 +109,5 @@ lock:
 	  --output-file requirements.lock pyproject.toml
 
 clean:
-	rm -rf $(VENV) build *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis node_modules
+	rm -rf $(VENV) build *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis node_modules site
 	find . -name __pycache__ -prune -exec rm -rf {} +

@@ -1,4 +1,4 @@
-"""Fixtures shared by the tests: real servers as processes."""
+"""Configuration of the whole test suite: test selection, Hypothesis, and the shared server."""
 
 from __future__ import annotations
 
@@ -12,12 +12,14 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from support.budget import Budget
 from support.server_bugs import LOGS
 from support.servers import Server
-from support.slices import WHOLE, examples
+from support.slices import WHOLE, examples, is_in_slice
+from support.summary import Summary
 
-# A busy machine makes an example slow, and drawing one; neither says anything of the code. The same
-# examples each time: what `make test` says of a change is about the change. The soak draws others.
+# Timing checks are off because they measure the machine's load, not the code. Examples are the
+# same in every run, so that a new failure points to the change; `make soak` draws fresh ones.
 settings.register_profile(
     "psdb",
     parent=settings(),
@@ -28,45 +30,63 @@ settings.register_profile(
 )
 settings.load_profile("psdb")
 if settings().derandomize:
-    # Hypothesis also draws from the constants of our modules, those that its process has imported
-    # so far: that depends on the tests that ran before. No setting turns this off.
+    # Hypothesis also draws from the constants in all imported modules, which makes the examples
+    # depend on the tests that ran earlier. No setting disables this.
     mock.patch.object(providers, "_get_local_constants", providers.Constants).start()
 
-
-LONG_FOLDERS = (
-    "compat",
-    "sim",
-    "cluster",
-    "replication",
-    "faults",
-    "clients",
-    "testing",
-    "formats",
-    "spec",
-    "docs",
-)
-"""Where files take long; most of them wait for other processes more than they work."""
+GROUP_ORDER = ("e2e", "sim", "integration", "unit")
+"""Long files run first: one that starts last keeps its worker busy after the others finish."""
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("psdb-suite", "PSDB's own test suite")
+    group.addoption(
+        "--quick", action="store_true", help="omit tests marked slow and enforce the CPU budget"
+    )
+    group.addoption(
+        "--long-slice",
+        type=int,
+        metavar="SEED",
+        help="run only the slice of the tests marked long that SEED selects",
+    )
+    group.addoption("--directory-times", action="store_true", help="print the time per directory")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Summary(show_times=config.option.directory_times))
+    if config.option.quick:
+        config.pluginmanager.register(Budget())
+
+
+def is_selected(item: pytest.Item) -> bool:
+    options = item.config.option
+    is_long = item.get_closest_marker("long") is not None
+    if options.long_slice is not None:
+        return is_long and is_in_slice(item.nodeid, options.long_slice)
+    if options.quick and item.get_closest_marker("slow"):
+        return False
+    return WHOLE or not is_long
+
+
+@pytest.hookimpl(tryfirst=True)  # before pytest-random-order shuffles the result
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out what is no part of a slice, and put long files first.
-
-    One that begins last keeps its worker busy when all others are done.
-    """
-    if not WHOLE:
-        left_out = [item for item in items if item.get_closest_marker("long")]
-        config.hook.pytest_deselected(items=left_out)
-        items[:] = [item for item in items if not item.get_closest_marker("long")]
-    ranks = {name: rank for rank, name in enumerate(LONG_FOLDERS)}
-    items.sort(key=lambda item: ranks.get(item.path.parent.name, len(ranks)))
+    selected: list[pytest.Item] = []
+    deselected: list[pytest.Item] = []
+    for item in items:
+        (selected if is_selected(item) else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    ranks = {group: rank for rank, group in enumerate(GROUP_ORDER)}
+    items[:] = sorted(
+        selected, key=lambda item: ranks.get(item.nodeid.removeprefix("tests/").split("/")[0], 0)
+    )
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Collect the tests without the garbage collector, and keep them out of its sight later.
+    """Collect with the garbage collector off, then freeze the collected objects.
 
-    Some hundred thousand objects stay until the end: looking through them again and again takes a
-    third of the collection's time.
+    Several hundred thousand objects live until the end of the run. Scanning them repeatedly would
+    take a third of the collection time.
     """
     gc.disable()
     try:
@@ -78,23 +98,23 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, object, object]:
-    """Fail a test during which a server has shown a bug, whatever the test has made of it."""
+    """Fail a test during which a server logged an internal error, even if its assertions passed."""
     result = yield
     bugs = LOGS.bugs()
     if bugs and item.get_closest_marker("shows_bugs") is None:
-        pytest.fail("a server has shown a bug:\n" + "\n".join(bugs), pytrace=False)
+        pytest.fail("a server logged an internal error:\n" + "\n".join(bugs), pytrace=False)
     return result
 
 
 @pytest.fixture(scope="session")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """Give the default cluster (`psdb up`), started once for all tests of a run."""
+    """The default cluster (`psdb up`), shared by all tests of a worker."""
     with Server.up(tmp_path_factory.mktemp("psdb")) as running:
         yield running
 
 
 @pytest.fixture
 def fresh_server(tmp_path: Path) -> Iterator[Server]:
-    """Give a default cluster of the test's own."""
+    """A default cluster that is private to the test."""
     with Server.up(tmp_path / "data") as running:
         yield running

@@ -19,6 +19,7 @@ import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -78,24 +79,19 @@ def pytest(unit: str, count: int, *arguments: str, **env: str) -> Outcome:
     return Outcome({unit: count}, [f"{setting} pytest {' '.join(arguments)}\n{tail}"])
 
 
-def replayed(module: str, first: int, count: int) -> Outcome:
+def replayed(scenario: str, first: int, count: int) -> Outcome:
     """Run seeds of a simulated scenario by its own program."""
-    done = python("-m", module, "--first", str(first), "--count", str(count), "--json")
+    done = python("-m", "sim.replay", scenario, f"--first={first}", f"--count={count}", "--json")
     if done.returncode not in {0, 1}:
-        return Outcome({}, [f"{module} --first {first}: {done.stderr[-2000:]}"])
+        return Outcome({}, [f"{scenario} --first {first}: {done.stderr[-2000:]}"])
     report = json.loads(done.stdout.splitlines()[-1])
     failures = [
-        f"python -m {module} --seed {seed} --log\n{text}"
+        f'make replay ARGS="{scenario} --seed {seed} --log"\n{text}'
         for seed, text in report["failures"].items()
     ]
     counts: dict[str, int] = report["totals"]
     counts["seeds"] += len(failures)
     return Outcome(counts, failures)
-
-
-def power_cut(first: int, count: int) -> Outcome:
-    """Run seeds of the simulated cluster."""
-    return replayed("sim.replay", first, count)
 
 
 def changes(first: int, count: int) -> Outcome:
@@ -168,11 +164,6 @@ def pipelines(first: int, count: int) -> Outcome:
     )
 
 
-def replica_sets(first: int, count: int) -> Outcome:
-    """Run seeds of the simulated replica sets."""
-    return replayed("sim.replica_replay", first, count)
-
-
 def storms(first: int, count: int) -> Outcome:
     """Run storms over the consensus core."""
     return pytest(
@@ -184,21 +175,6 @@ def storms(first: int, count: int) -> Outcome:
     )
 
 
-def sharded(first: int, count: int) -> Outcome:
-    """Run seeds of the simulated cluster of shards."""
-    return replayed("sim.sharded_replay", first, count)
-
-
-def transactions(first: int, count: int) -> Outcome:
-    """Run seeds of transactions on simulated replica sets."""
-    return replayed("sim.transaction_replay", first, count)
-
-
-def sharded_transactions(first: int, count: int) -> Outcome:
-    """Run seeds of transactions on simulated clusters of shards."""
-    return replayed("sim.sharded_transaction_replay", first, count)
-
-
 def transaction_rounds(_first: int, count: int) -> Outcome:
     """Kill processes of two shards under clients whose transactions write to both."""
     return pytest(
@@ -207,16 +183,6 @@ def transaction_rounds(_first: int, count: int) -> Outcome:
         "tests/e2e/cluster/test_transaction_faults.py",
         PSDB_TRANSACTION_ROUNDS=str(count),
     )
-
-
-def streams(first: int, count: int) -> Outcome:
-    """Run seeds of the consumers of change streams."""
-    return replayed("sim.stream_replay", first, count)
-
-
-def reshardings(first: int, count: int) -> Outcome:
-    """Run seeds in which collections are resharded and moved."""
-    return replayed("sim.resharding", first, count)
 
 
 def balanced(first: int, count: int) -> Outcome:
@@ -286,19 +252,19 @@ PARTS: dict[str, Part] = {
     "fuzz-messages": Part("messages", 200_000, 20_000, fuzz_messages),
     "kill-rounds": Part("rounds", 100, 20, kill_rounds),
     "pipelines": Part("pipelines", 20_000, 2000, pipelines),
-    "power-cut": Part("seeds", 2000, 50, power_cut),
+    "power-cut": Part("seeds", 2000, 50, partial(replayed, "power-cut")),
     "query-language": Part("statements", 200_000, 25_000, statements),
     "query-laws": Part("examples", 150_000, 150_000, query_laws),
-    "replica-sets": Part("seeds", 2000, 10, replica_sets),
-    "reshardings": Part("seeds", 500, 10, reshardings),
-    "sharded": Part("seeds", 500, 10, sharded),
+    "replica-sets": Part("seeds", 2000, 10, partial(replayed, "replica-sets")),
+    "reshardings": Part("seeds", 500, 10, partial(replayed, "reshardings")),
+    "sharded": Part("seeds", 500, 10, partial(replayed, "sharded")),
     "sharded-spec": Part("runs", 1, 1, sharded_spec),
-    "sharded-transactions": Part("seeds", 1000, 10, sharded_transactions),
+    "sharded-transactions": Part("seeds", 1000, 10, partial(replayed, "sharded-transactions")),
     "soak-tests": Part("runs", 1, 1, marked),
-    "streams": Part("seeds", 500, 10, streams),
+    "streams": Part("seeds", 500, 10, partial(replayed, "streams")),
     "storms": Part("storms", 20_000, 1000, storms),
     "transaction-rounds": Part("rounds", 20, 20, transaction_rounds),
-    "transactions": Part("seeds", 1000, 10, transactions),
+    "transactions": Part("seeds", 1000, 10, partial(replayed, "transactions")),
 }
 
 

@@ -1,54 +1,160 @@
-"""Run seeds of the power-cut scenario by hand.
+"""Run seeds of a simulation scenario from the command line.
 
-    PYTHONPATH=tests python -m sim.replay --seed 36 --log
-    PYTHONPATH=tests python -m sim.replay --first 1000 --count 500
+    make replay ARGS="power-cut --seed 36 --log"
+    make replay ARGS="sharded --first 1000 --count 100"
 
-Prints a line a seed, and for one that fails what broke; with --log everything the machines logged
-and every fault with its time. With --json the totals come as one line at the end.
+Prints one line per seed and the totals. The exit code is 1 if a seed failed.
 """
 
 from __future__ import annotations
 
+import argparse
+import json
 import sys
+import time
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
-from sim import by_hand
-from sim.scenario import Result, Scenario
+from sim import replica_scenario, resharding, sharded
+from sim.ambushed_commits import AmbushedCommits
+from sim.loop import START_SECONDS
+from sim.scenario import Scenario
+from sim.stream_consumers import StreamScenario
+from sim.transaction_workload import TransactionScenario
+from sim.trial import Trial
 
-COLUMNS = ("seed", "steps", "virtual s", "ops", "unknown", "retries", "cuts", "steps/s")
+Counters = dict[str, Callable[[Any], float]]
+"""Functions that read a count from the result of one seed, by the name of the count."""
+
+COMMON: Counters = {
+    "operations": lambda result: result.operations,
+    "virtual seconds": lambda result: result.virtual_seconds,
+}
+UNANSWERED: Counters = {"requests without an answer": lambda result: result.unknown}
+FAULTS: Counters = {"faults": lambda result: sum(result.faults.values())}
+MIGRATIONS: Counters = {"chunks moved": lambda result: result.changes.get("moveChunk", 0)}
+POWER_CUT: Counters = {
+    **UNANSWERED,
+    "power cuts": lambda result: result.power_cuts,
+    "retries": lambda result: result.retries,
+    "steps": lambda result: result.steps,
+}
+REPLICA_SET: Counters = {
+    **UNANSWERED,
+    **FAULTS,
+    "elections": lambda result: result.elections,
+    "entries committed": lambda result: result.committed,
+    "snapshots installed": lambda result: result.snapshots,
+}
+SHARDED: Counters = {
+    **UNANSWERED,
+    **FAULTS,
+    **MIGRATIONS,
+    "databases moved": lambda result: result.changes.get("movePrimary", 0),
+    "scans": lambda result: result.scans,
+}
+STREAMS: Counters = {**FAULTS, **MIGRATIONS, "events": lambda result: result.events}
+RESHARDINGS: Counters = {
+    **SHARDED,
+    "reshardings answered": lambda result: sum(
+        result.changes.get(kind, 0) for kind in resharding.KINDS
+    ),
+}
 
 
-def totals_of(results: list[Result]) -> dict[str, int]:
-    """Add up what the runs did; seconds are whole virtual seconds."""
-    return {
-        "operations": sum(result.operations for result in results),
-        "power cuts": sum(result.power_cuts for result in results),
-        "requests without an answer": sum(result.unknown for result in results),
-        "retries": sum(result.retries for result in results),
-        "seeds": len(results),
-        "steps": sum(result.steps for result in results),
-        "virtual seconds": round(sum(result.virtual_seconds for result in results)),
-    }
+@dataclass(frozen=True)
+class Replayable:
+    """A scenario that the command can run.
+
+    Attributes:
+        create: Creates the trial for a seed. Takes `keep_log`, and `seconds` if that is set.
+        counters: The counts to report in addition to `COMMON`.
+        seconds: The default duration of the fault phase in virtual seconds, or None if the seed
+            determines it.
+
+    """
+
+    create: Callable[..., Trial]
+    counters: Counters
+    seconds: float | None = None
+
+    def totals(self, results: list[Any]) -> dict[str, int]:
+        counters = sorted((COMMON | self.counters).items())
+        return {name: round(sum(map(count, results))) for name, count in counters}
 
 
-def row(result: Result, seconds: float) -> str:
-    """Format a run as a line of the table."""
-    values = (
-        result.seed, result.steps, round(result.virtual_seconds, 1), result.operations,
-        result.unknown, result.retries, result.power_cuts, round(result.steps / seconds),
-    )  # fmt: skip
-    return " ".join(f"{value!s:>9}" for value in values) + f"  {result.trace}"
+SCENARIOS = {
+    "power-cut": Replayable(Scenario, POWER_CUT),
+    "replica-sets": Replayable(
+        replica_scenario.ReplicaScenario, REPLICA_SET, replica_scenario.SECONDS
+    ),
+    "reshardings": Replayable(resharding.scenario, RESHARDINGS, sharded.SECONDS),
+    "sharded": Replayable(sharded.ShardedScenario, SHARDED, sharded.SECONDS),
+    "sharded-transactions": Replayable(AmbushedCommits, SHARDED, sharded.SECONDS),
+    "streams": Replayable(StreamScenario, STREAMS, sharded.SECONDS),
+    "transactions": Replayable(TransactionScenario, REPLICA_SET, 30.0),
+}
+
+
+def print_log(trial: Trial) -> None:
+    """Print the plan, then the injected faults and all server logs in time order."""
+    print(trial.plan)
+    events = list(trial.happened)
+    for node in trial.nodes:
+        for line in node.machine.log.lines:
+            moment, _, text = line.partition(" ")
+            events.append((float(moment), text))
+    for moment, text in sorted(events):
+        print(f"{moment - START_SECONDS:12.6f} {text}")
+
+
+def parse(arguments: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="sim.replay", description=__doc__.partition("\n")[0])
+    parser.add_argument("scenario", choices=SCENARIOS)
+    parser.add_argument("--seed", type=int, help="run only this seed")
+    parser.add_argument("--first", type=int, default=0, help="first seed (default: 0)")
+    parser.add_argument("--count", type=int, default=20, help="number of seeds (default: 20)")
+    parser.add_argument("--seconds", type=float, help="virtual seconds of fault injection")
+    parser.add_argument("--log", action="store_true", help="print the faults and the server logs")
+    parser.add_argument("--json", action="store_true", help="print only failures and totals")
+    options = parser.parse_args(arguments)
+    if options.seconds is not None and SCENARIOS[options.scenario].seconds is None:
+        parser.error(f"--seconds does not apply to {options.scenario}: the seed sets the duration")
+    if options.seed is not None:
+        options.first, options.count = options.seed, 1
+    return options
 
 
 def main(arguments: list[str]) -> int:
-    """Run what the command line asks for; 1 when a seed failed."""
-    return by_hand.main(
-        arguments,
-        about=__doc__,
-        make=Scenario,
-        row=row,
-        totals=totals_of,
-        head=" ".join(f"{name:>9}" for name in COLUMNS),
-    )
+    options = parse(arguments)
+    scenario = SCENARIOS[options.scenario]
+    seconds = scenario.seconds if options.seconds is None else options.seconds
+    duration = {} if seconds is None else {"seconds": seconds}
+    results: list[Any] = []
+    failures: dict[str, str] = {}
+    for seed in range(options.first, options.first + options.count):
+        started = time.perf_counter()
+        trial = scenario.create(seed, keep_log=options.log, **duration)
+        try:
+            result = trial.run()
+        except Exception as error:
+            failures[str(seed)] = f"{type(error).__name__}: {error}"
+            outcome = f"FAILED {failures[str(seed)]}"
+            if options.log:
+                traceback.print_exc(file=sys.stdout)
+        else:
+            results.append(result)
+            counts = ", ".join(f"{n} {name}" for name, n in scenario.totals([result]).items())
+            outcome = f"{counts}; trace {result.trace}"
+        if options.log:
+            print_log(trial)
+        if not options.json:
+            print(f"seed {seed} ({time.perf_counter() - started:.1f} s): {outcome}", flush=True)
+    totals = {"seeds": len(results), **scenario.totals(results)}
+    print(json.dumps({"failures": failures, "totals": totals} if options.json else totals))
+    return 1 if failures else 0
 
 
 if __name__ == "__main__":

@@ -1,21 +1,17 @@
 """Reshardings and moves of collections, beside all that the other sharded scenarios do.
 
-    PYTHONPATH=tests python -m sim.resharding --seed 25 --log
-
 Seeds take turns: the clients of `sharded`, those with transactions, consumers of change streams.
 """
 
 from __future__ import annotations
 
 import asyncio
-import sys
 from typing import Any
 
 from psdb_base.values import Document
 from psdb_shardsvr.resharding.recipient import PREFIX
-from sim import by_hand, sharded_replay
 from sim.replica_workload import DB, Worker
-from sim.sharded import BAD_CHANGES, SECONDS, Mover, Result, RouterClient, ShardedScenario
+from sim.sharded import BAD_CHANGES, Mover, RouterClient, ShardedScenario
 from sim.sharded_transactions import TransactionsOverShards
 from sim.stream_consumers import StreamScenario
 from sim.trial import SETTLE_SECONDS_MAX
@@ -106,22 +102,3 @@ class WithStreams(WithReshardings, StreamScenario):
 def scenario(seed: int, **options: Any) -> WithReshardings:
     """Make the run of a seed."""
     return (WithReshardings, WithTransactions, WithStreams)[seed % 3](seed, **options)
-
-
-def totals_of(results: list[Result]) -> dict[str, int]:
-    """Add up what the runs did."""
-    done = sum(result.changes.get(kind, 0) for result in results for kind in KINDS)
-    return {**sharded_replay.totals_of(results), "reshardings answered": done}
-
-
-if __name__ == "__main__":
-    raise SystemExit(
-        by_hand.main(
-            sys.argv[1:],
-            about=__doc__,
-            make=scenario,
-            row=sharded_replay.row,
-            totals=totals_of,
-            seconds=SECONDS,
-        )
-    )

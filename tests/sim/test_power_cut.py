@@ -1,7 +1,7 @@
 """Power cuts, lost connections, partitions and hung disks under load: nothing acknowledged is lost.
 
 Each seed is a run of its own; see `sim.scenario`. A seed that fails is replayed, with all that the
-machines logged, by `PYTHONPATH=tests python -m sim.replay --seed N --log`, or here by PSDB_SEED=N.
+machines logged, by `make replay ARGS="power-cut --seed N --log"`, or here by PSDB_SEED=N.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from sim.cluster import CannotStart, SimNode
 from sim.loop import NonDeterminism
 from sim.scenario import Scenario, run_seed
 from sim.workload import Violation
-from support.slices import seeds
+from support.slices import sample, seeds
 
 FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
-SEEDS = seeds("PSDB_SIM_SEEDS", 2, 4, FIRST)
+SEEDS = seeds("PSDB_SIM_SEEDS", 1, 4, FIRST)
 SEEDS_UNTIL_FOUND = 40
 ROOT = Path(__file__).resolve().parents[2]
 first_run = cache(run_seed)
@@ -51,7 +51,7 @@ def test_what_was_acknowledged_survives_power_cuts(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [2, 9])
+@pytest.mark.parametrize("seed", sample([2, 9]))
 def test_a_seed_repeats_every_step(seed: int) -> None:
     first = first_run(seed)
     assert run_seed(seed, expected=first.checksums).trace == first.trace

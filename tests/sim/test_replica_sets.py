@@ -1,7 +1,7 @@
 """Replica sets under faults: what Raft promises at every step, and what clients know in the end.
 
 Each seed is a run of its own; see `sim.replica_scenario`. PSDB_SEED=N replays one; so does, with
-all that the machines logged, `PYTHONPATH=tests python -m sim.replica_replay --seed N --log`.
+all that the machines logged, `make replay ARGS="replica-sets --seed N --log"`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from sim.linearizable import Operation, is_linearizable
 from sim.replica_scenario import ReplicaScenario, run_seed
 from support.slices import seeds
 
-SEEDS = seeds("PSDB_REPLICA_SEEDS", 2, 4)
+SEEDS = seeds("PSDB_REPLICA_SEEDS", 1, 4)
 
 
 @pytest.mark.slow

@@ -8,13 +8,15 @@ from psdb_configsvr.resharding.transfer import Transfer
 from psdb_shardsvr.resharding import donor
 from sim.resharding import KINDS, scenario
 from sim.workload import Violation
+from support.slices import sample
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_nothing_is_lost_or_there_twice():
-    # In 112 a shard steps down during the switch, and who has asked for it is gone.
-    results = [scenario(seed).run() for seed in (0, 112)]
+@pytest.mark.parametrize("seeds", sample([(0,), (0, 112)]), ids=str)
+def test_nothing_is_lost_or_there_twice(seeds):
+    # In seed 112 a shard steps down during the switch, after its coordinator has gone.
+    results = [scenario(seed).run() for seed in seeds]
     assert any(result.changes.get(kind) for result in results for kind in KINDS)
 
 

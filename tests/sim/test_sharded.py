@@ -1,7 +1,7 @@
 """Sharded collections under faults, from seeds; and faults planted, which must be noticed.
 
 PSDB_SEED=N replays one seed; so does, with all that the machines logged,
-`PYTHONPATH=tests python -m sim.sharded_replay --seed N --log`.
+`make replay ARGS="sharded --seed N --log"`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from sim.sharded import run_seed
 from sim.workload import Violation
 from support.slices import seeds
 
-SEEDS = seeds("PSDB_SHARDED_SEEDS", 2, 4)
+SEEDS = seeds("PSDB_SHARDED_SEEDS", 1, 4)
 SEEDS_UNTIL_FOUND = 40
 
 

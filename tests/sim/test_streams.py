@@ -1,7 +1,7 @@
 """Consumers of change streams under faults, from seeds; and rules left out, which must be noticed.
 
 PSDB_SEED=N replays one seed; so does, with all that the machines logged,
-`PYTHONPATH=tests python -m sim.stream_replay --seed N --log`.
+`make replay ARGS="streams --seed N --log"`.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ def test_events_make_what_is_there(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_seed_301_a_copy_takes_its_new_id_on_a_slow_disk() -> None:
     assert StreamScenario(301).run().events > 0
 

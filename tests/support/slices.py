@@ -1,30 +1,56 @@
-"""How much of the tests runs: `make test` takes a slice, `make test-all` the whole.
+"""Test sizes: `make test` runs a fixed sample of the repetitions, `make test-all` all of them.
 
-A slice has fewer seeds, examples and recorded cases, and no test marked `long`. It is the same each
-time, so what it says of a change is about the change.
+The sample has fewer seeds, examples and recorded cases, and omits tests marked `long`. It is the
+same in every run, so a new failure points to the change under test.
 """
 
 from __future__ import annotations
 
 import os
+import zlib
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
 
 WHOLE = "PSDB_WHOLE" in os.environ
+SLICES = 4
+"""`--long-slice` divides the tests marked `long` into this many parts."""
 _EXAMPLES_MIN = 30
 
 
 def size(quick: int, whole: int) -> int:
-    """Choose the number for this run."""
+    """Return `whole` under `make test-all`, and `quick` otherwise."""
     return whole if WHOLE else quick
 
 
 def examples(whole: int) -> int:
-    """Return how many examples hypothesis draws of so many."""
+    """Return the number of Hypothesis examples for a test whose full count is `whole`."""
     return size(min(whole, max(_EXAMPLES_MIN, whole // 3)), whole)
 
 
-def seeds(variable: str, quick: int, whole: int, first: int = 0) -> range:
-    """Return the seeds of a simulation: PSDB_SEED alone, or as many as `variable` says."""
+def long(*values: Any, **options: Any) -> Any:
+    """Return a test parameter that `make test` omits."""
+    return pytest.param(*values, marks=pytest.mark.long, **options)
+
+
+def sample(values: Iterable[Any], count: int = 1) -> list[Any]:
+    """Return test parameters of which `make test` runs only the first `count`."""
+    return [value if index < count else long(value) for index, value in enumerate(values)]
+
+
+def seeds(variable: str, quick: int, whole: int, first: int = 0) -> list[Any]:
+    """Return the seeds of a simulation as test parameters.
+
+    PSDB_SEED selects a single seed, and the environment variable `variable` sets their number.
+    """
     if "PSDB_SEED" in os.environ:
-        seed = int(os.environ["PSDB_SEED"])
-        return range(seed, seed + 1)
-    return range(first, first + int(os.environ.get(variable, size(quick, whole))))
+        return [int(os.environ["PSDB_SEED"])]
+    if variable in os.environ:
+        quick = whole = int(os.environ[variable])
+    return sample(range(first, first + whole), quick)
+
+
+def is_in_slice(test_id: str, seed: int) -> bool:
+    """Return whether a long test is in a seed's slice. `SLICES` consecutive seeds cover all."""
+    return zlib.crc32(test_id.encode()) % SLICES == seed % SLICES

@@ -38,7 +38,7 @@ class Sharded:
     def close(self) -> None:
         for client in self.clients:
             client.close()
-        self._process.kill()
+        self._process.terminate()  # unlike SIGKILL, this lets `make coverage` save its data
         self._process.wait()
         self._log.close()
 

@@ -1,8 +1,12 @@
-"""Each planted fault is noticed; here a few, others every day, and all of them in the soak."""
+"""The checkers detect each planted fault.
+
+`make test` plants a sample that PSDB_PLANTED_SEED selects, and `make soak` plants all faults.
+"""
 
 from __future__ import annotations
 
-import datetime
+import os
+import random
 from pathlib import Path
 
 import pytest
@@ -12,14 +16,14 @@ from sim.planted.known_bugs import SHOWN_BY
 from sim.planted.run import find_apart
 from sim.planted.table import FAULTS
 
-A_DAY = 3
-_TODAY = datetime.date.today().toordinal()
+SAMPLE_SIZE = 3
+SEED = int(os.environ.get("PSDB_PLANTED_SEED", "0"))
 QUICK = [
     fault.name
     for fault in FAULTS
     if "sim" not in fault.finders and fault.finders != ("transactions",)
 ]
-TODAYS = [QUICK[(_TODAY * A_DAY + number) % len(QUICK)] for number in range(A_DAY)]
+SAMPLE = random.Random(SEED).sample(QUICK, SAMPLE_SIZE)
 
 
 def test_every_patch_fits_the_sources() -> None:
@@ -48,7 +52,7 @@ def test_each_known_bug_is_shown_by_something() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", TODAYS)
+@pytest.mark.parametrize("name", SAMPLE)
 def test_a_planted_fault_is_noticed(name: str) -> None:
     code, text = find_apart(name)
     assert code == 0, text

@@ -1,0 +1,31 @@
+"""The suite's own machinery: the CPU budget, the slices and the summary of skipped suites."""
+
+from __future__ import annotations
+
+from support import budget
+from support.slices import SLICES, is_in_slice
+from support.summary import skipped_suites
+
+
+def test_fast_tests_are_within_the_budget() -> None:
+    assert budget.violations({"a": 0.2, "b": budget.TEST_SECONDS_MAX}) == []
+
+
+def test_a_slow_test_is_named() -> None:
+    (violation,) = budget.violations({"fast": 0.1, "heavy": 3.0})
+    assert violation.startswith("heavy took 3.0 s")
+
+
+def test_many_fast_tests_can_exceed_the_total() -> None:
+    (violation,) = budget.violations({str(number): 0.1 for number in range(1000)})
+    assert violation.startswith("in total")
+
+
+def test_consecutive_seeds_run_every_long_test_once() -> None:
+    for number in range(100):
+        assert sum(is_in_slice(f"test_{number}", seed) for seed in range(7, 7 + SLICES)) == 1
+
+
+def test_only_external_suites_are_reported_as_skipped() -> None:
+    reasons = ["no IPv6 here", "no BSON corpus; set PSDB_SPEC_TESTS", "set PSDB_SPEC_TESTS to it"]
+    assert skipped_suites(reasons) == ["driver specifications (set PSDB_SPEC_TESTS)"]
