@@ -18,7 +18,7 @@ from psdb_query.stages.change_stream import SPLIT, ChangeStream, ChangeStreamSta
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import Batch
 
-_SHOWN_DIGITS = 150
+_TOKEN_DIGITS_MAX = 150
 
 
 class EventPipeline:
@@ -60,22 +60,22 @@ class EventPipeline:
         """
         if self.passes or not events:
             return events
-        shown = await self._run(events, run)
+        output = await self._run(events, run)
         known = {event["_id"]["_data"] for event in events}
-        if not all(self._is_known(event, known) for event in shown):
+        if not all(self._has_original_token(event, known) for event in output):
             for event in events:
                 for changed in await self._run([event], run):
-                    if not self._is_known(changed, {event["_id"]["_data"]}):
-                        raise _token_lost(event, changed)
-        return shown
+                    if not self._has_original_token(changed, {event["_id"]["_data"]}):
+                        raise _modified_token_error(event, changed)
+        return output
 
     async def _run(self, events: Batch, run: Run) -> Batch:
-        shown: Batch = []
+        output: Batch = []
         async for batch in self._rest.run(_once(events), run):
-            shown += batch
-        return shown
+            output += batch
+        return output
 
-    def _is_known(self, event: Document, known: set[str]) -> bool:
+    def _has_original_token(self, event: Document, known: set[str]) -> bool:
         token = event.get("_id")
         if type(token) is not dict or len(token) != 1:
             return False
@@ -106,14 +106,14 @@ async def _once(events: Batch) -> AsyncIterator[Batch]:
     yield events
 
 
-def _token_lost(event: Document, changed: Document) -> MongoError:
+def _modified_token_error(event: Document, changed: Document) -> MongoError:
     data = event["_id"]["_data"]
-    shown = data if len(data) <= _SHOWN_DIGITS else f"{data[:_SHOWN_DIGITS]}..."
+    output = data if len(data) <= _TOKEN_DIGITS_MAX else f"{data[:_TOKEN_DIGITS_MAX]}..."
     found = f"{{ _id: {changed['_id']!r} }}" if "_id" in changed else "{}"
     return MongoError(
         Code.CHANGE_STREAM_FATAL_ERROR,
         "Encountered an event whose _id field, which contains the resume token, was modified by "
         "the pipeline. Modifying the _id field of an event makes it impossible to resume the "
         "stream from that point. Only transformations that retain the unmodified _id field are "
-        f'allowed. Expected: {{ _id: {{ _data: "{shown}" }} }} but found: {found}',
+        f'allowed. Expected: {{ _id: {{ _data: "{output}" }} }} but found: {found}',
     )

@@ -36,10 +36,10 @@ from psdb_query.projection import compile_add_fields
 from psdb_query.stages.group import GroupStage
 from psdb_query.stages.lookup import LookupStage
 from psdb_query.stages.match import MatchStage, make_match
-from psdb_query.stages.model import Modified, Stage, StageContext
+from psdb_query.stages.model import ModifiedPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.set_window_fields import SetWindowFieldsStage
-from psdb_query.stages.shape import ShapeStage
+from psdb_query.stages.shape import ProjectionStage
 from psdb_query.stages.slicing import LimitStage, SkipStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.union_with import UnionWithStage
@@ -63,17 +63,17 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
         else:
             result[at : at + 2] = replaced
             at = max(0, at - 1)
-    return _narrowed(result)
+    return _prune_fields(result)
 
 
-def _narrowed(stages: list[Stage]) -> list[Stage]:
+def _prune_fields(stages: list[Stage]) -> list[Stage]:
     """Restrict each `$unwind` and `$lookup` to the top-level fields that later stages read.
 
     Pruning changes the field order, so it is applied only if a `$group` consumes the documents.
     """
     result = list(stages)
     for at, stage in enumerate(stages):
-        end = next((one for one in stages[at + 1 :] if one.closed), None)
+        end = next((later for later in stages[at + 1 :] if later.reads_exhaustive), None)
         if isinstance(stage, (LookupStage, UnwindStage)) and isinstance(end, GroupStage):
             paths = needed_paths(stages[at + 1 :])
             if paths is not None:
@@ -104,31 +104,31 @@ def _merge_matches(
     return [make_match({"$and": [first.spec, second.spec]}, context)]
 
 
-def _match_forward(first: Stage, match: MatchStage, context: StageContext) -> list[Stage] | None:
+def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> list[Stage] | None:
     """Move the conjuncts that `first` does not affect ahead of it."""
-    if not _may_be_crossed(first):
+    if not _allows_pushdown(first):
         return None
     moved: list[Document] = []
-    stay: list[Document] = []
+    remaining: list[Document] = []
     for conjunct in conjuncts(match.spec):
-        earlier = _before(first, conjunct, context)
+        earlier = _rewrite_for_input(first, conjunct, context)
         if earlier is None:
-            stay.append(conjunct)
+            remaining.append(conjunct)
         else:
             moved.append(earlier)
     if not moved:
         return None
-    behind = [make_match(_joined(stay), context)] if stay else []
-    return [make_match(_joined(moved), context), first, *behind]
+    remainder = [make_match(_conjunction(remaining), context)] if remaining else []
+    return [make_match(_conjunction(moved), context), first, *remainder]
 
 
-def _may_be_crossed(stage: Stage) -> bool:
+def _allows_pushdown(stage: Stage) -> bool:
     if isinstance(stage, SortStage):
         return stage.limit is None and not stage.sorter.needs_meta
-    return stage.name in _CROSSED
+    return stage.name in _PUSHDOWN_STAGES
 
 
-_CROSSED: Final = frozenset(
+_PUSHDOWN_STAGES: Final = frozenset(
     (
         "$addFields", "$graphLookup", "$group", "$lookup", "$project", "$set", "$setWindowFields",
         "$sort", "$unset", "$unwind",
@@ -149,11 +149,11 @@ def conjuncts(spec: Document) -> list[Document]:
     return found
 
 
-def _joined(parts: list[Document]) -> Document:
+def _conjunction(parts: list[Document]) -> Document:
     return parts[0] if len(parts) == 1 else {"$and": parts}
 
 
-def _before(stage: Stage, conjunct: Document, context: StageContext) -> Document | None:
+def _rewrite_for_input(stage: Stage, conjunct: Document, context: StageContext) -> Document | None:
     """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move."""
     filter_ = compile_filter(conjunct, context.expressions)
     nodes = list(walk(filter_.tree))
@@ -161,14 +161,16 @@ def _before(stage: Stage, conjunct: Document, context: StageContext) -> Document
         return None
     modified = stage.modified()
     if isinstance(stage, GroupStage):
-        if stage.partial or stage.merging or not _tells_groups_apart(nodes, context):
+        if stage.partial or stage.merging or not _is_constant_per_group(nodes, context):
             return None
     elif isinstance(stage, SetWindowFieldsStage):
-        if not _is_of_partition(stage, filter_.paths) or not _tells_groups_apart(nodes, context):
+        if not _reads_only_partition_key(stage, filter_.paths) or not _is_constant_per_group(
+            nodes, context
+        ):
             return None
     renames: dict[str, str] = {}
     for path in filter_.paths:
-        old = _path_before(path, modified)
+        old = _input_path(path, modified)
         if old is None:
             return None
         if old != path:
@@ -176,7 +178,7 @@ def _before(stage: Stage, conjunct: Document, context: StageContext) -> Document
     return _renamed(conjunct, renames) if renames else conjunct
 
 
-def _path_before(path: str, modified: Modified) -> str | None:
+def _input_path(path: str, modified: ModifiedPaths) -> str | None:
     """Return the input path that holds the same value as an output path, or None."""
     for new, old in modified.renames.items():
         if path == new or path.startswith(new + "."):
@@ -186,7 +188,7 @@ def _path_before(path: str, modified: Modified) -> str | None:
         source == kept or source.startswith(kept + ".") for kept in modified.kept
     ):
         return None
-    return None if _touches(source, modified.paths) else path
+    return None if _overlaps(source, modified.paths) else path
 
 
 def _before_array_index(path: str) -> str:
@@ -203,7 +205,7 @@ def _before_array_index(path: str) -> str:
     return path
 
 
-def _touches(path: str, others: Iterable[str]) -> bool:
+def _overlaps(path: str, others: Iterable[str]) -> bool:
     return any(
         path == other or path.startswith(other + ".") or other.startswith(path + ".")
         for other in others
@@ -213,26 +215,26 @@ def _touches(path: str, others: Iterable[str]) -> bool:
 def _is_movable(node: tree.Node) -> bool:
     """Return whether a node is deterministic and can be evaluated anywhere in a pipeline."""
     if isinstance(node, tree.ExprNode):
-        return not _mentions_chance(node.spec)
-    return not isinstance(node, _FIXED)
+        return not _is_nondeterministic(node.spec)
+    return not isinstance(node, _IMMOVABLE)
 
 
-_FIXED: Final = (tree.Guard, tree.JsonSchema, tree.Near, tree.SampleRate, tree.Text, tree.Where)
+_IMMOVABLE: Final = (tree.Guard, tree.JsonSchema, tree.Near, tree.SampleRate, tree.Text, tree.Where)
 
 
-def _mentions_chance(spec: Any) -> bool:
+def _is_nondeterministic(spec: Any) -> bool:
     if type(spec) is dict:
         return any(
-            name in ("$rand", "$function") or _mentions_chance(value)
+            name in ("$rand", "$function") or _is_nondeterministic(value)
             for name, value in spec.items()
         )
-    return type(spec) is list and any(map(_mentions_chance, spec))
+    return type(spec) is list and any(map(_is_nondeterministic, spec))
 
 
 _GROUP_SAFE: Final = (tree.And, tree.Compare, tree.In, tree.Nor, tree.Not, tree.Or)
 
 
-def _tells_groups_apart(nodes: list[tree.Node], context: StageContext) -> bool:
+def _is_constant_per_group(nodes: list[tree.Node], context: StageContext) -> bool:
     """Return whether a filter has the same result for all documents of a group.
 
     A group combines missing with null, and equal numbers of different types. Comparisons with
@@ -246,24 +248,24 @@ def _tells_groups_apart(nodes: list[tree.Node], context: StageContext) -> bool:
             if node.regexes and context.expressions.collation is not None:
                 return False
             values = list(node.values)
-        if not all(type(value) in _PLAIN for value in values):
+        if not all(type(value) in _SCALAR_TYPES for value in values):
             return False
     return True
 
 
-_PLAIN: Final = frozenset(
+_SCALAR_TYPES: Final = frozenset(
     (bool, float, int, str, type(None), DatetimeMS, Decimal128, Int64, ObjectId, Timestamp)
 )
 
 
-def _is_of_partition(stage: SetWindowFieldsStage, paths: frozenset[str]) -> bool:
+def _reads_only_partition_key(stage: SetWindowFieldsStage, paths: frozenset[str]) -> bool:
     partition = stage.partition_by
     return (
         partition is not None
         and partition.path is not None
         and "." not in partition.path
         and paths == frozenset((partition.path,))
-        and not _touches(partition.path, stage.output)
+        and not _overlaps(partition.path, stage.output)
     )
 
 
@@ -311,7 +313,7 @@ def _unwind_in_lookup(
     if lookup.unwind is not None or unwind.path != lookup.as_path:
         return None
     index = unwind.index
-    if index is not None and _touches(index, (lookup.as_path,)):
+    if index is not None and _overlaps(index, (lookup.as_path,)):
         return None
     return [lookup.with_unwind(unwind)]
 
@@ -343,7 +345,7 @@ def _merge_skips(first: SkipStage, second: SkipStage, _context: StageContext) ->
     return [SkipStage(total)] if fits_long(total) else None
 
 
-def _slice_forward(first: Stage, second: Stage, _context: StageContext) -> list[Stage] | None:
+def _push_slice_down(first: Stage, second: Stage, _context: StageContext) -> list[Stage] | None:
     return [second, first] if first.one_to_one else None
 
 
@@ -351,13 +353,13 @@ def _slice_forward(first: Stage, second: Stage, _context: StageContext) -> list[
 
 
 def _merge_additions(
-    first: ShapeStage, second: ShapeStage, context: StageContext
+    first: ProjectionStage, second: ProjectionStage, context: StageContext
 ) -> list[Stage] | None:
     names = ("$addFields", "$set")
     if first.name not in names or second.name not in names:
         return None
     changed = first.modified().paths
-    if "" in second.reads or any(_touches(path, changed) for path in second.reads):
+    if "" in second.reads or any(_overlaps(path, changed) for path in second.reads):
         return None
     roots = [{path.partition(".")[0] for path in stage.spec} for stage in (first, second)]
     if roots[0] & roots[1]:
@@ -367,19 +369,19 @@ def _merge_additions(
         projection = compile_add_fields(spec, context.expressions, first.name)
     except MongoError:
         return None
-    return [ShapeStage(first.name, spec, projection)]
+    return [ProjectionStage(first.name, spec, projection)]
 
 
 _RULES: Final[tuple[tuple[tuple[Any, Any], Rule], ...]] = (
     ((MatchStage, MatchStage), _merge_matches),
     ((UnionWithStage, MatchStage), _match_into_union),
-    ((Stage, MatchStage), _match_forward),
+    ((Stage, MatchStage), _push_match_down),
     ((LookupStage, UnwindStage), _unwind_in_lookup),
     ((SortStage, LimitStage), _limit_in_sort),
     ((SkipStage, LimitStage), _limit_before_skip),
     ((LimitStage, LimitStage), _merge_limits),
     ((SkipStage, SkipStage), _merge_skips),
-    ((Stage, (LimitStage, SkipStage)), _slice_forward),
-    ((ShapeStage, ShapeStage), _merge_additions),
+    ((Stage, (LimitStage, SkipStage)), _push_slice_down),
+    ((ProjectionStage, ProjectionStage), _merge_additions),
 )
 """Pairs of stage classes with their rule, in the order in which they are tried."""

@@ -31,7 +31,7 @@ _PLACE_ERRORS: Final = {
     ),
 }  # fmt: skip
 
-_INNER: Final = ("$facet", "$lookup", "update")
+_CLASSIC_ENGINE_PLACES: Final = ("$facet", "$lookup", "update")
 """Kinds of pipeline that MongoDB never runs in its slot-based execution engine."""
 
 
@@ -74,22 +74,22 @@ def compile_pipeline(
     if optimize:
         # Imported lazily: the optimizer imports many stage modules, which takes 13 ms.
         from psdb_query import optimizer
-        from psdb_query.stages import slots
+        from psdb_query.stages import sbe
 
         stages = optimizer.optimize(stages, context)
-        if place not in _INNER:
-            slots.mark(stages)
+        if place not in _CLASSIC_ENGINE_PLACES:
+            sbe.emulate(stages)
     _check_near(stages)
-    _guard(stages, depth)
+    _enable_expansion_checks(stages, depth)
     return Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context)
 
 
-def _guard(stages: list[Stage], depth: int) -> None:
+def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
     """Enable size checks in long or nested pipelines, where each stage may double a document."""
     shaping = [stage for stage in stages if isinstance(stage, Transform) and stage.name != "$match"]
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
-            stage.guarded = True
+            stage.checks_expansion = True
 
 
 def _elements(spec: Any) -> list[Document]:
@@ -121,13 +121,17 @@ def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
         )
     module = importlib.import_module(f"psdb_query.stages.{row.module}")
     stages: list[Stage] = module.PARSERS[name](spec, context)
-    if name in _OF_THE_SERVER and context.collection is not None and context.place != "internal":
-        raise MongoError(Code.INVALID_NAMESPACE, _OF_THE_SERVER[name].format(name=name))
+    if (
+        name in _SERVER_WIDE_STAGES
+        and context.collection is not None
+        and context.place != "internal"
+    ):
+        raise MongoError(Code.INVALID_NAMESPACE, _SERVER_WIDE_STAGES[name].format(name=name))
     return stages
 
 
 _ADMIN: Final = "{name} must be run against the 'admin' database with {{aggregate: 1}}"
-_OF_THE_SERVER: Final = {
+_SERVER_WIDE_STAGES: Final = {
     "$currentOp": _ADMIN,
     "$listLocalSessions": (
         "{name} must be run against the database with {{aggregate: 1}}, not a collection"
@@ -156,7 +160,9 @@ def _check_places(elements: list[Document], context: StageContext) -> None:
     if place == "internal":
         return
     for at, name in enumerate(names):
-        if not _allowed(name, place) or (place == "$facet" and _holds_unfit(elements[at][name])):
+        if not _allowed(name, place) or (
+            place == "$facet" and _contains_non_facet_stage(elements[at][name])
+        ):
             code, message = _PLACE_ERRORS[place]
             raise MongoError(code, message.format(name=name, at=at))
         if STAGES[name].first_only and at != 0:
@@ -170,22 +176,22 @@ def _check_places(elements: list[Document], context: StageContext) -> None:
     if place == "top":
         _check_namespace(names, context.collection)
     elif names and context.collection and STAGES[names[0]].collectionless:
-        raise _without_collection(names[0])
+        raise _collectionless_error(names[0])
 
 
-def _holds_unfit(spec: Any) -> bool:
+def _contains_non_facet_stage(spec: Any) -> bool:
     """Return whether a stage's sub-pipeline contains a stage that `$facet` does not allow."""
     inner = spec.get("pipeline") if type(spec) is dict else None
     if type(inner) is not list:
         return False
     return any(
-        not STAGES[name].in_facet or _holds_unfit(value)
+        not STAGES[name].in_facet or _contains_non_facet_stage(value)
         for element in inner
         for name, value in element.items()
     )
 
 
-def _without_collection(name: str) -> MongoError:
+def _collectionless_error(name: str) -> MongoError:
     return MongoError(Code.INVALID_NAMESPACE, f"'{name}' can only be run with {{aggregate: 1}}")
 
 
@@ -206,7 +212,7 @@ def _check_namespace(names: list[str], collection: str | None) -> None:
             f"{{aggregate: 1}} is not valid for '{first}'; a collection is required.",
         )
     if collection is not None and collectionless:
-        raise _without_collection(first)
+        raise _collectionless_error(first)
 
 
 def _check_near(stages: list[Stage]) -> None:

@@ -31,7 +31,7 @@ from psdb_query.stages.meta import SCORE_FIELD, asks_for_score
 from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.shape import PARSERS as SHAPES
+from psdb_query.stages.shape import PARSERS as PROJECTIONS
 from psdb_query.stages.slicing import LimitStage, SampleStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.table import STAGES
@@ -72,27 +72,29 @@ def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
     """Split a compiled, optimized pipeline for a sharded collection."""
     stages = list(pipeline.stages)
     if _needs_scores(pipeline):
-        carried = SHAPES["$addFields"]({SCORE_FIELD: {"$meta": "textScore"}}, pipeline.context)
-        return _parts(pipeline, [stages[0], *carried], stages[1:], None)
+        score_stages = PROJECTIONS["$addFields"](
+            {SCORE_FIELD: {"$meta": "textScore"}}, pipeline.context
+        )
+        return _make_split(pipeline, [stages[0], *score_stages], stages[1:], None)
     for at, stage in enumerate(stages):
         if isinstance(stage, (GroupStage, SampleStage)):
-            shard, merge = stage.halves()
-            return _parts(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
+            shard, merge = stage.split_for_shards()
+            return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
         if not STAGES[stage.name].on_shard or _is_implied_sort(stage):
-            return _parts(pipeline, stages[:at], stages[at:], None)
+            return _make_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, SortStage):
-            cut = [] if stage.limit is None else [LimitStage(stage.limit)]
-            rest = [*cut, *stages[at + 1 :]]
-            return _parts(pipeline, stages[: at + 1], rest, stage.sorter)
+            limit_stages = [] if stage.limit is None else [LimitStage(stage.limit)]
+            rest = [*limit_stages, *stages[at + 1 :]]
+            return _make_split(pipeline, stages[: at + 1], rest, stage.sorter)
         if isinstance(stage, LimitStage):
-            return _parts(pipeline, stages[: at + 1], stages[at:], None)
+            return _make_split(pipeline, stages[: at + 1], stages[at:], None)
         if stage.name == "$skip":
-            return _parts(pipeline, stages[:at], stages[at:], None)
+            return _make_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, GeoNearStage):
             order = {".".join(stage.distance_parts): 1}
             sorter = compile_sort(order, pipeline.context.expressions)
-            return _parts(pipeline, stages[: at + 1], stages[at + 1 :], sorter)
-    return _parts(pipeline, stages, [], None)
+            return _make_split(pipeline, stages[: at + 1], stages[at + 1 :], sorter)
+    return _make_split(pipeline, stages, [], None)
 
 
 def _needs_scores(pipeline: Pipeline) -> bool:
@@ -107,7 +109,7 @@ def _is_implied_sort(stage: Stage) -> bool:
     return isinstance(stage, SortStage) and stage.implied
 
 
-def _parts(
+def _make_split(
     pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
 ) -> SplitPipeline:
     spec = tuple(spec for stage in merge for spec in stage.wire())

@@ -180,14 +180,14 @@ class Sorter:
 
     def sort(self, docs: Sequence[Document], env: Env = _NO_ENV) -> list[Document]:
         """Return the documents as a new, stably sorted list."""
-        if not self._sorts_plainly(docs):
+        if not self._is_natively_sortable(docs):
             return list(map(docs.__getitem__, self.order(docs, env)))
         result = list(docs)
         for part in reversed(self.parts):
             result.sort(key=itemgetter(part.path), reverse=not part.ascending)
         return result
 
-    def _sorts_plainly(self, docs: Sequence[Document]) -> bool:
+    def _is_natively_sortable(self, docs: Sequence[Document]) -> bool:
         """Return whether all keys are present and Python's ordering of their values is correct."""
         for part in self.parts:
             if len(part.parts) != 1:
@@ -228,30 +228,30 @@ class Sorter:
         return columns
 
 
-_SPARE: Final = 16
+_TOP_K_SLACK: Final = 16
 """Extra capacity of the top-k buffer. Each trim of a full buffer tightens the cutoff value."""
 
 
 class TopK:
     """Top-k selection: keeps the first `count` documents of a stream in bounded memory."""
 
-    __slots__ = ("_bound", "_count", "_kept", "_room", "_sorter")
+    __slots__ = ("_bound", "_capacity", "_count", "_kept", "_sorter")
 
     def __init__(self, sorter: Sorter, count: int) -> None:
         self._sorter = sorter
         self._count = count
-        self._room = 2 * count + _SPARE
+        self._capacity = 2 * count + _TOP_K_SLACK
         self._kept: list[Document] = []
         self._bound: Any = MISSING
 
     def add(self, docs: list[Document], env: Env = _NO_ENV) -> list[Document]:
         """Add a batch and return the documents that were buffered. Ties go to earlier documents."""
-        promising = self._promising(docs)
-        if promising:
-            self._kept += promising
-            if len(self._kept) > self._room:
-                self._cut(env)
-        return promising
+        candidates = self._candidates(docs)
+        if candidates:
+            self._kept += candidates
+            if len(self._kept) > self._capacity:
+                self._trim(env)
+        return candidates
 
     def finish(self, env: Env = _NO_ENV) -> list[Document]:
         """Return the first `count` documents in sorted order."""
@@ -260,20 +260,20 @@ class TopK:
     def __len__(self) -> int:
         return len(self._kept)
 
-    def _cut(self, env: Env) -> None:
+    def _trim(self, env: Env) -> None:
         self._kept = self.finish(env)
         sorter = self._sorter
         if sorter.single is not None and len(self._kept) == self._count:
             self._bound = _scalar(self._kept[-1].get(sorter.single, MISSING))
 
-    def _promising(self, docs: list[Document]) -> list[Document]:
+    def _candidates(self, docs: list[Document]) -> list[Document]:
         """Drop the documents that certainly sort after the current cutoff value."""
         bound = self._bound
         name = self._sorter.single
         if bound is MISSING or name is None:
             return docs
-        docs = self._unlike_or_ahead(docs, name, bound)
-        if len(docs) < _SPARE:
+        docs = self._drop_behind_bound(docs, name, bound)
+        if len(docs) < _TOP_K_SLACK:
             return docs
         values = column_of(docs, name)
         kinds = set(map(type, values))
@@ -293,7 +293,7 @@ class TopK:
             return []
         return [doc for value, doc in pairs if not value <= bound]
 
-    def _unlike_or_ahead(self, docs: list[Document], name: str, bound: Any) -> list[Document]:
+    def _drop_behind_bound(self, docs: list[Document], name: str, bound: Any) -> list[Document]:
         """Drop, in one pass, the documents whose value has the bound's type and is not ahead of it.
 
         A NaN compares false with everything, so it is kept.
@@ -397,7 +397,7 @@ def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
 
 
 @dataclass(slots=True)
-class _Pending:
+class _PathCursor:
     """A partly traversed path: the current value, the remaining components and the full path."""
 
     value: Any
@@ -405,35 +405,35 @@ class _Pending:
     path: tuple[str, ...]
 
     @property
-    def done(self) -> tuple[str, ...]:
+    def traversed(self) -> tuple[str, ...]:
         """The components traversed so far."""
         return self.path[: len(self.path) - len(self.rest)]
 
 
 def _expand(doc: Document, paths: Sequence[tuple[str, ...]]) -> list[tuple[Any, ...]]:
     entries: list[tuple[Any, ...]] = []
-    _expand_into(entries, [_Pending(doc, path, path) for path in paths])
+    _expand_into(entries, [_PathCursor(doc, path, path) for path in paths])
     return entries
 
 
-def _expand_into(entries: list[tuple[Any, ...]], fields: list[_Pending]) -> None:
+def _expand_into(entries: list[tuple[Any, ...]], fields: list[_PathCursor]) -> None:
     array: list[Any] | None = None
-    led: tuple[str, ...] = ()
-    through: list[int] = []
+    array_path: tuple[str, ...] = ()
+    traversing: list[int] = []
     for at, pending in enumerate(fields):
         _advance(pending)
         if type(pending.value) is list and not _is_final(pending):
             if array is None:
-                array, led = pending.value, pending.done
-            elif led != pending.done:
+                array, array_path = pending.value, pending.traversed
+            elif array_path != pending.traversed:
                 raise MongoError(Code.BAD_VALUE, "cannot sort with keys that are parallel arrays")
-            through.append(at)
+            traversing.append(at)
     if array is None:
         entries.append(tuple(_entry_value(p.value) for p in fields))
         return
     for element in array or [_EMPTY]:
-        branch = [_Pending(p.value, p.rest, p.path) for p in fields]
-        for at in through:
+        branch = [_PathCursor(p.value, p.rest, p.path) for p in fields]
+        for at in traversing:
             branch[at] = _enter(element, fields[at])
         _expand_into(entries, branch)
 
@@ -443,20 +443,20 @@ _END: Final = ("",)
 """Marks a path that ended at an array element, whose value is not expanded further."""
 
 
-def _is_final(pending: _Pending) -> bool:
+def _is_final(pending: _PathCursor) -> bool:
     return pending.rest is _END
 
 
-def _enter(element: Any, field: _Pending) -> _Pending:
+def _enter(element: Any, field: _PathCursor) -> _PathCursor:
     """Descend into one array element. A nested array is a value and is not traversed."""
     if not field.rest:
-        return _Pending(UNDEFINED if element is _EMPTY else element, _END, field.path)
+        return _PathCursor(UNDEFINED if element is _EMPTY else element, _END, field.path)
     if type(element) is dict:
-        return _Pending(element, field.rest, field.path)
-    return _Pending(None, _END, field.path)
+        return _PathCursor(element, field.rest, field.path)
+    return _PathCursor(None, _END, field.path)
 
 
-def _advance(pending: _Pending) -> None:
+def _advance(pending: _PathCursor) -> None:
     """Follow subdocuments and array indexes up to an array that must be expanded."""
     value, rest = pending.value, pending.rest
     if rest is _END:

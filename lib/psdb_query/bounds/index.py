@@ -92,7 +92,7 @@ class Predicates:
         self, node: tree.Node, number: int, prefix: str, scopes: _Scopes, *, whole: bool
     ) -> None:
         if isinstance(node, tree.ElemMatchObject):
-            if not _begins_with_position(node.child):
+            if not _starts_with_array_index(node.child):
                 path = prefix + node.path
                 inner = (*scopes, (id(node), path))
                 self._collect(node.child, number, path + ".", inner, whole=False)
@@ -146,14 +146,14 @@ _WITH_BOUNDS: Final = (
 )
 
 
-def _begins_with_position(node: tree.Node) -> bool:
+def _starts_with_array_index(node: tree.Node) -> bool:
     """Return whether a path inside an `$elemMatch` may start with an index into a nested array."""
     if isinstance(node, tree.ElemMatchObject):
         return array_index(node.path.split(".", 1)[0]) is not None
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
-        return any(map(_begins_with_position, node.children))
+        return any(map(_starts_with_array_index, node.children))
     if isinstance(node, tree.Not):
-        return _begins_with_position(node.child)
+        return _starts_with_array_index(node.child)
     if isinstance(node, _WITH_BOUNDS):
         return array_index(node.path.split(".", 1)[0]) is not None
     return False
@@ -243,14 +243,14 @@ def index_bounds(
                 for other, choice in zip(fields[:number], chosen, strict=True)
                 if (array := _shared_array(other, field)) is not None and not choice.bounds.is_full
             ]
-            choices = [one for one in choices if _fits(one, shared)]
-        chosen.append(min(choices, key=lambda one: looseness(one.bounds), default=_NO_CHOICE))
+            choices = [choice for choice in choices if _can_compound(choice, shared)]
+        chosen.append(min(choices, key=lambda choice: looseness(choice.bounds), default=_NO_CHOICE))
     answered = frozenset().union(*(choice.answered for choice in chosen))
     present = any(choice.bounds.present for choice in chosen)
     return IndexBounds(tuple(choice.bounds for choice in chosen), answered, present)
 
 
-def _fits(choice: _Choice, shared: list[tuple[_Choice, str]]) -> bool:
+def _can_compound(choice: _Choice, shared: list[tuple[_Choice, str]]) -> bool:
     """Return whether an `$elemMatch` ties a choice to each earlier choice on the same array."""
     return all(
         any(path == array and (number, path) in other.scopes for number, path in choice.scopes)
@@ -279,7 +279,9 @@ def _choices(
     if field.places is not None:
         # A shape is indexed under many cells, so the bounds of two conditions cannot be
         # intersected.
-        nodes = [one.node for one in found if not isinstance(one.node, ExprComparison)]
+        nodes = [
+            predicate.node for predicate in found if not isinstance(predicate.node, ExprComparison)
+        ]
         return [_Choice(field.places(node)) for node in nodes]
     if not field.mask:
         return [_choice(found, field, scope)]
@@ -294,12 +296,16 @@ def _choices(
 
 def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice:
     parts = [_bounds_of(predicate, scope) for predicate in found]
-    if field.mask and _has_position(field.path):
+    if field.mask and _has_array_index(field.path):
         # The index reads a numeric component as an array index. A filter also reads it as a field
         # name, which may be missing.
         parts = [part if part.present else UNBOUNDED for part in parts]
     if field.points_only:
-        pairs = [(one, part) for one, part in zip(found, parts, strict=True) if part.is_points]
+        pairs = [
+            (predicate, part)
+            for predicate, part in zip(found, parts, strict=True)
+            if part.is_points
+        ]
         if not pairs:
             return _NO_CHOICE
         points = all_of(part for _, part in pairs)
@@ -309,11 +315,11 @@ def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice
         for predicate, part in zip(found, parts, strict=True)
         if predicate.whole and part.exact
     )
-    scopes = set(found[0].scopes).intersection(*(one.scopes for one in found[1:]))
+    scopes = set(found[0].scopes).intersection(*(predicate.scopes for predicate in found[1:]))
     return _Choice(all_of(parts), answered, frozenset(scopes))
 
 
-def _has_position(path: str) -> bool:
+def _has_array_index(path: str) -> bool:
     return any(array_index(part) is not None for part in path.split("."))
 
 

@@ -238,7 +238,7 @@ def _compare(node: tree.Compare, scope: Scope) -> FieldBounds:
         return _points((value,), scope)
     kind = type(value)
     if kind is MinKey or kind is MaxKey:
-        return _beyond_extreme(op, kind)
+        return _compare_with_extreme(op, kind)
     if value is None:
         # `$gte` and `$lte` null also match undefined and missing fields.
         both = union((point(UNDEFINED), point(None)))
@@ -258,7 +258,7 @@ def _compare(node: tree.Compare, scope: Scope) -> FieldBounds:
     return _bounds((interval,) if interval.low < interval.high else NOTHING, exact=True)
 
 
-def _beyond_extreme(op: str, kind: type) -> FieldBounds:
+def _compare_with_extreme(op: str, kind: type) -> FieldBounds:
     """Return the bounds of a comparison with MinKey or MaxKey, which applies to all types."""
     if op in ("$gt", "$gte") if kind is MinKey else op in ("$lt", "$lte"):
         return UNBOUNDED
@@ -344,11 +344,11 @@ def _type(node: tree.Type, _scope: Scope) -> FieldBounds:
     parts = [of_rank(rank) for rank in ranks if rank is not None]
     if len(parts) < len(ranks):
         return FieldBounds(ALL, present=True)
-    exact = all(code in _SOLE_TYPES for code in node.codes)
+    exact = all(code in _EXACT_TYPES for code in node.codes)
     return FieldBounds(union(parts), exact=exact, present=True)
 
 
-_SOLE_TYPES: Final = frozenset((-1, 3, 5, 7, 8, 9, 11, 12, 13, 15, 17, 127))
+_EXACT_TYPES: Final = frozenset((-1, 3, 5, 7, 8, 9, 11, 12, 13, 15, 17, 127))
 """The type codes whose sort rank contains only keys of that type, so their bounds are exact."""
 
 

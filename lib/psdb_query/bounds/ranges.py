@@ -86,10 +86,10 @@ def _byte_intervals(bounds: FieldBounds, column: Column) -> list[Range]:
         return [(key, key + BEHIND) for key in sorted(keys)]
     if column.descending:
         return [_inverted(interval) for interval in reversed(bounds.intervals)]
-    return [(_place(interval.low), _place(interval.high)) for interval in bounds.intervals]
+    return [(_cut_key(interval.low), _cut_key(interval.high)) for interval in bounds.intervals]
 
 
-def _place(cut: Cut) -> bytes:
+def _cut_key(cut: Cut) -> bytes:
     key, side = cut
     return key + BEHIND if side else key
 
@@ -97,8 +97,8 @@ def _place(cut: Cut) -> bytes:
 def _inverted(interval: Interval) -> Range:
     (low, low_side), (high, high_side) = interval.low, interval.high
     return (
-        _place((order.descending(high), 1 - high_side)),
-        _place((order.descending(low), 1 - low_side)),
+        _cut_key((order.descending(high), 1 - high_side)),
+        _cut_key((order.descending(low), 1 - low_side)),
     )
 
 

@@ -16,12 +16,12 @@ from msgspec import Struct
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
 from psdb_query.filters.build import compile_match, compile_test, is_leaf, looks_at_elements
-from psdb_query.filters.columns import Column, Columns, Places, columns_of, has_column
+from psdb_query.filters.columns import Column, Columns, Rows, columns_of, has_column
 from psdb_query.filters.kernels import KERNELS
 
 Batch: TypeAlias = Callable[[list[Any], Env], list[Any]]
 """A function of documents and an environment that returns the matching documents."""
-Narrow: TypeAlias = Callable[[Columns, Places], Places]
+Narrow: TypeAlias = Callable[[Columns, Rows], Rows]
 """A function that returns the matching subset of the selected rows."""
 
 
@@ -49,7 +49,7 @@ class Scan(Struct, frozen=True):
 
 
 def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
-    parts = [(part, _sieve(part, ctx)) for part in _conjuncts(node)]
+    parts = [(part, _compile_columnar(part, ctx)) for part in _conjuncts(node)]
     cheap_first = sorted(parts, key=lambda pair: isinstance(pair[0], tree.Regex))
     sieves = [sieve for _, sieve in cheap_first if sieve is not None]
     # These keep their order: an `$expr` must not fail on a document that was already rejected.
@@ -74,63 +74,63 @@ def _by_documents(node: tree.Node, ctx: CompileContext) -> Batch:
         select = node.rule.select
         return lambda documents, _env: select(documents)
     match = compile_match(node, ctx)
-    return lambda documents, env: [one for one in documents if match(one, env)]
+    return lambda documents, env: [document for document in documents if match(document, env)]
 
 
-def _sieve(node: Any, ctx: CompileContext) -> Sieve | None:
+def _compile_columnar(node: Any, ctx: CompileContext) -> Sieve | None:
     """Compile a condition for columnar evaluation, or return None if that is impossible."""
     if is_leaf(node):
         return _leaf(node, ctx) if has_column(node.path) else None
-    if type(node) not in _JOINS:
+    if type(node) not in _COMBINATORS:
         return None
     sieves = []
     for child in (node.child,) if isinstance(node, tree.Not) else node.children:
-        if (sieve := _sieve(child, ctx)) is None:
+        if (sieve := _compile_columnar(child, ctx)) is None:
             return None
         sieves.append(sieve)
-    return _JOINS[type(node)](sieves)
+    return _COMBINATORS[type(node)](sieves)
 
 
 def _paths(sieves: list[Sieve]) -> frozenset[str]:
     return frozenset().union(*[sieve.paths for sieve in sieves])
 
 
-def _without(places: Places, others: Places) -> Places:
-    return list(filterfalse(set(others).__contains__, places)) if others else places
+def _without(rows: Rows, others: Rows) -> Rows:
+    return list(filterfalse(set(others).__contains__, rows)) if others else rows
 
 
 def _all_of(sieves: list[Sieve]) -> Sieve:
-    def narrow(columns: Columns, places: Places) -> Places:
+    def narrow(columns: Columns, rows: Rows) -> Rows:
         for sieve in sieves:
-            places = places and sieve.narrow(columns, places)
-        return places
+            rows = rows and sieve.narrow(columns, rows)
+        return rows
 
     return sieves[0] if len(sieves) == 1 else Sieve(_paths(sieves), narrow)
 
 
 def _none_of(sieves: list[Sieve]) -> Sieve:
-    def narrow(columns: Columns, places: Places) -> Places:
+    def narrow(columns: Columns, rows: Rows) -> Rows:
         for sieve in sieves:
-            places = places and _without(places, sieve.narrow(columns, places))
-        return places
+            rows = rows and _without(rows, sieve.narrow(columns, rows))
+        return rows
 
     return Sieve(_paths(sieves), narrow)
 
 
 def _any_of(sieves: list[Sieve]) -> Sieve:
-    def narrow(columns: Columns, places: Places) -> Places:
+    def narrow(columns: Columns, rows: Rows) -> Rows:
         found: list[int] = []
-        latest: Places = ()
+        latest: Rows = ()
         for sieve in sieves:
-            places = _without(places, latest)
-            latest = places and sieve.narrow(columns, places)
+            rows = _without(rows, latest)
+            latest = rows and sieve.narrow(columns, rows)
             found += latest
         return sorted(found)
 
     return Sieve(_paths(sieves), narrow)
 
 
-_JOINS: Final[dict[type, Callable[[list[Sieve]], Sieve]]] = {
+_COMBINATORS: Final[dict[type, Callable[[list[Sieve]], Sieve]]] = {
     tree.And: _all_of,
     tree.Nor: _none_of,
     tree.Not: _none_of,
@@ -144,35 +144,35 @@ def _leaf(node: Any, ctx: CompileContext) -> Sieve:
     by_elements = looks_at_elements(node) and not isinstance(node, tree.Exists)
 
     def passing(column: Column) -> list[int]:
-        verdicts = None if kernel is None else kernel(column)
-        if verdicts is None:
-            verdicts = map(test, column.values)
-        return list(compress(column.owners, verdicts))
+        results = None if kernel is None else kernel(column)
+        if results is None:
+            results = map(test, column.values)
+        return list(compress(column.owners, results))
 
-    def narrow(columns: Columns, places: Places) -> Places:
+    def narrow(columns: Columns, rows: Rows) -> Rows:
         column = columns[path]
         if not (by_elements and list in column.kinds):
-            found = passing(column.only(places))
+            found = passing(column.only(rows))
             return found if type(column.owners) is range else list(dict.fromkeys(found))
-        found = passing(column.elements.only(places))
+        found = passing(column.elements.only(rows))
         if kernel is None or len(column.kinds) > 1:
-            found = sorted(found + passing(column.only(places)))
+            found = sorted(found + passing(column.only(rows)))
         return list(dict.fromkeys(found))
 
-    inner = _sieve(node.child, ctx) if isinstance(node, tree.ElemMatchObject) else None
-    return Sieve(frozenset((path,)), narrow if inner is None else _within(path, inner, narrow))
+    inner = _compile_columnar(node.child, ctx) if isinstance(node, tree.ElemMatchObject) else None
+    return Sieve(frozenset((path,)), narrow if inner is None else _elem_match(path, inner, narrow))
 
 
-def _within(path: str, inner: Sieve, otherwise: Narrow) -> Narrow:
+def _elem_match(path: str, inner: Sieve, otherwise: Narrow) -> Narrow:
     """Evaluate `$elemMatch` on columns of the array elements, if all of them are objects."""
 
-    def narrow(columns: Columns, places: Places) -> Places:
+    def narrow(columns: Columns, rows: Rows) -> Rows:
         elements = columns[path].elements
         if not elements.kinds <= {dict}:
-            return otherwise(columns, places)
+            return otherwise(columns, rows)
         if not elements.inner.keys() >= inner.paths:  # replace them: this cache has no memory limit
             elements.inner = columns_of(elements.values, inner.paths)
-        found = inner.narrow(elements.inner, elements.indexes_of(places))
+        found = inner.narrow(elements.inner, elements.indexes_of(rows))
         return list(dict.fromkeys([elements.owners[at] for at in found]))
 
     return narrow

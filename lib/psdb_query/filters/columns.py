@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from psdb_base.paths import array_index
 from psdb_base.values import MISSING
 
-Places: TypeAlias = Sequence[int]
+Rows: TypeAlias = Sequence[int]
 """A selection vector: distinct row numbers in ascending order."""
 Columns: TypeAlias = dict[str, "Column"]
 """The columns of one batch, by path."""
@@ -49,30 +49,30 @@ class Column:
             self._elements = Column(list(chain.from_iterable(arrays)), list(owners))
         return self._elements
 
-    def indexes_of(self, places: Places) -> Sequence[int]:
+    def indexes_of(self, rows: Rows) -> Sequence[int]:
         """Return the indexes in `values` that belong to the given rows."""
         if type(self.owners) is range:
-            return places
+            return rows
         everywhere = range(len(self.values))
-        if type(places) is range and places and self.owners:
-            if places[0] <= self.owners[0] and self.owners[-1] <= places[-1]:
+        if type(rows) is range and rows and self.owners:
+            if rows[0] <= self.owners[0] and self.owners[-1] <= rows[-1]:
                 return everywhere
-        return list(compress(everywhere, map(set(places).__contains__, self.owners)))
+        return list(compress(everywhere, map(set(rows).__contains__, self.owners)))
 
-    def only(self, places: Places) -> Column:
+    def only(self, rows: Rows) -> Column:
         """Return the column restricted to the given rows."""
-        indexes, values, owners = self.indexes_of(places), self.values, self.owners
+        indexes, values, owners = self.indexes_of(rows), self.values, self.owners
         if len(indexes) == len(values):
             return self
-        left = list(places) if type(owners) is range else [owners[at] for at in indexes]
+        left = list(rows) if type(owners) is range else [owners[at] for at in indexes]
         return Column([values[at] for at in indexes], left, self.kinds)
 
-    def patch(self, places: Places, newer: Column) -> bool:
+    def patch(self, rows: Rows, newer: Column) -> bool:
         """Replace the values of some rows. Return False unless both columns have one per row."""
         if type(self.owners) is not range or type(newer.owners) is not range:
             return False
-        for place, value in zip(places, newer.values, strict=True):
-            self.values[place] = value
+        for row, value in zip(rows, newer.values, strict=True):
+            self.values[row] = value
         self.kinds, self._elements = self.kinds | newer.kinds, None
         return True
 
@@ -109,7 +109,9 @@ def columns_of(documents: list[Any], paths: Iterable[str]) -> Columns:
     columns: Columns = {}
     for path in paths:
         first, *rest = path.split(".")
-        column = Column([one.get(first, MISSING) for one in documents], range(len(documents)))
+        column = Column(
+            [document.get(first, MISSING) for document in documents], range(len(documents))
+        )
         for name in rest:
             column = column.field(name)
         columns[path] = column

@@ -18,7 +18,7 @@ from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
 
-_FEW: Final = 32
+_COLUMNAR_BATCH_MIN: Final = 32
 """Below this batch size, columnar evaluation is slower than matching each document."""
 
 
@@ -93,7 +93,7 @@ class Filter:
 
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
-        if len(documents) < _FEW or self.is_scripted:
+        if len(documents) < _COLUMNAR_BATCH_MIN or self.is_scripted:
             return [document for document in documents if self.matches(document, env)]
         return self.scan.batch(documents, env)
 
@@ -117,7 +117,7 @@ class Filter:
 
     def answered_by_index(self) -> Filter:
         """Return a copy without the `$text` or `$near` condition, which an index has satisfied."""
-        return Filter(self.spec, _replaced(self.tree, _ANSWERED, _always), self._ctx)
+        return Filter(self.spec, _replaced(self.tree, _INDEX_ONLY_NODES, _always), self._ctx)
 
     @property
     def scripts(self) -> Any:
@@ -138,7 +138,7 @@ class Filter:
 
     def explain_failure(self, document: Document, env: Env) -> Document:
         """Return the `errInfo` of a document that fails this filter as a validator."""
-        from psdb_query.filters.failure import explain_failure
+        from psdb_query.filters.validation_errors import explain_failure
 
         literal = parse_filter(self.spec, self._ctx, literal=True)
         return explain_failure(literal, document, env, self._ctx)
@@ -217,7 +217,7 @@ def _is_scripted(node: tree.Node) -> bool:
     return _is_costly(node)
 
 
-_ANSWERED: Final = (tree.Near, tree.Text)
+_INDEX_ONLY_NODES: Final = (tree.Near, tree.Text)
 
 
 def _always(_node: tree.Node) -> tree.Node:

@@ -25,9 +25,9 @@ from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS, is_nan, mill
 
 Kernel: TypeAlias = Callable[[Column], Iterable[Any] | None]
 
-_NOTHING: Final[frozenset[type]] = frozenset({Missing, NoneType})
+_NULL_TYPES: Final[frozenset[type]] = frozenset({Missing, NoneType})
 _STRINGS: Final = frozenset({str})
-_COMPARABLE: Final = PLAIN_NUMBERS | _STRINGS | _NOTHING
+_COMPARABLE: Final = PLAIN_NUMBERS | _STRINGS | _NULL_TYPES
 """For these types, Python's equality and hashing agree with BSON's, except for NaN."""
 _KEYS: Final[dict[type, Callable[[Any], Any]]] = {
     DatetimeMS: milliseconds,
@@ -39,7 +39,7 @@ def _compare(node: tree.Compare, ctx: CompileContext) -> Kernel | None:
     operand, relation = node.value, RELATIONS[node.op]
     kind = type(operand)
     if operand is None and node.op == "$eq":
-        return lambda column: map(_NOTHING.__contains__, map(type, column.values))
+        return lambda column: map(_NULL_TYPES.__contains__, map(type, column.values))
     if kind in _KEYS:
         key = _KEYS[kind]
         return lambda column: (
@@ -70,7 +70,7 @@ def _is_comparable(operand: Any, ctx: CompileContext) -> bool:
     return type(operand) in PLAIN_NUMBERS and not is_nan(operand)
 
 
-def _among(node: tree.In, ctx: CompileContext) -> Kernel | None:
+def _membership(node: tree.In, ctx: CompileContext) -> Kernel | None:
     if node.regexes or not all(_is_comparable(value, ctx) for value in node.values):
         return None
     has = frozenset(node.values).__contains__
@@ -105,6 +105,6 @@ def _pattern(node: tree.Regex, _ctx: CompileContext) -> Kernel:
 KERNELS: Final[dict[type, Callable[[Any, CompileContext], Kernel | None]]] = {
     tree.Compare: _compare,
     tree.Exists: _exists,
-    tree.In: _among,
+    tree.In: _membership,
     tree.Regex: _pattern,
 }

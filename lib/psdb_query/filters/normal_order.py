@@ -51,7 +51,7 @@ _RANKS: Final = {kind: rank for rank, kind in enumerate(_KINDS)}
 def in_normal_order(node: tree.Node) -> tree.Node:
     """Return the normalized form of a filter."""
     if isinstance(node, (tree.And, tree.Or)):
-        children = sorted(_joined(node), key=_rank)
+        children = sorted(_flattened_children(node), key=_rank)
         if len(children) == 1:
             return children[0]
         same = _as_in(children) if isinstance(node, tree.Or) else None
@@ -63,16 +63,16 @@ def in_normal_order(node: tree.Node) -> tree.Node:
     return node
 
 
-def _joined(node: tree.And | tree.Or) -> list[tree.Node]:
+def _flattened_children(node: tree.And | tree.Or) -> list[tree.Node]:
     """Return the normalized children, followed by those of nested nodes of the same class."""
-    own: list[tree.Node] = []
+    direct: list[tree.Node] = []
     inner: list[tree.Node] = []
     for child in map(in_normal_order, node.children):
         if isinstance(child, (tree.And, tree.Or)) and type(child) is type(node):
             inner += child.children
         else:
-            own.append(child)
-    return own + inner
+            direct.append(child)
+    return direct + inner
 
 
 def _as_in(children: list[tree.Node]) -> tree.In | None:

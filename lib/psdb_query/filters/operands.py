@@ -68,11 +68,11 @@ def parse_regex_document(path: str, spec: dict[str, Any]) -> tree.Regex:
             if value.__class__ is str:
                 pattern = value
             elif is_regex(value):
-                pattern, own = regex_options(value)
-                if own:
+                pattern, literal_options = regex_options(value)
+                if literal_options:
                     if options:
                         raise MongoError(51074, "options set in both $regex and $options")
-                    options = own
+                    options = literal_options
             else:
                 raise bad_value("$regex has to be a string")
         elif name == "$options":

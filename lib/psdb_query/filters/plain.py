@@ -17,7 +17,7 @@ def has_operator(spec: Any, *names: str) -> bool:
     if type(spec) is list:
         return any(has_operator(item, *names) for item in spec)
     return type(spec) is dict and any(
-        name in names or (name not in _OTHER_VALUES and has_operator(value, *names))
+        name in names or (name not in _OPAQUE_OPERANDS and has_operator(value, *names))
         for name, value in spec.items()
     )
 
@@ -35,7 +35,7 @@ def refuse_near(spec: Any) -> None:
         )
 
 
-_OTHER_VALUES: Final = ("$eq", "$expr", "$gt", "$gte", "$in", "$lt", "$lte", "$ne", "$nin")
+_OPAQUE_OPERANDS: Final = ("$eq", "$expr", "$gt", "$gte", "$in", "$lt", "$lte", "$ne", "$nin")
 
 
 def compile_plain(spec: Any, ctx: CompileContext) -> Filter:
@@ -44,9 +44,9 @@ def compile_plain(spec: Any, ctx: CompileContext) -> Filter:
     Raises error 5626500 for `$near` and its variants, and BadValue (2) for `$text` and `$where`.
     """
     refuse_near(spec)
-    chosen = compile_filter(spec, ctx)
-    for node in walk(chosen.tree):
+    compiled = compile_filter(spec, ctx)
+    for node in walk(compiled.tree):
         if isinstance(node, tree.Text | tree.Where):
             name = "$text" if isinstance(node, tree.Text) else "$where"
             raise MongoError(Code.BAD_VALUE, f"{name} is not allowed in this context")
-    return chosen
+    return compiled

@@ -75,14 +75,14 @@ _SELF_EQUAL: Final = frozenset({ObjectId, bool})
 
 def _plain_number(op: CompareOp, operand: float) -> Test:
     relation = RELATIONS[op]
-    rare = _decimal(op, operand)
+    slow_test = _decimal(op, operand)
     numbers = PLAIN_NUMBERS
 
     def test(value: Any) -> bool:
         kind = value.__class__
         if kind in numbers:
             return relation(value, operand)
-        return kind is Decimal128 and rare(value)
+        return kind is Decimal128 and slow_test(value)
 
     return test
 
@@ -103,8 +103,8 @@ def _number(op: CompareOp, operand: Any) -> Test:
         if op in _OR_EQUAL:
             return lambda value: value.__class__ in NUMBERS and is_nan(value)
         return never
-    rare = _decimal(op, operand)
-    return lambda value: value.__class__ in NUMBERS and rare(value)
+    slow_test = _decimal(op, operand)
+    return lambda value: value.__class__ in NUMBERS and slow_test(value)
 
 
 def _string(op: CompareOp, operand: str) -> Test:
@@ -176,11 +176,11 @@ def membership(values: tuple[Any, ...], collation: Any = None) -> Test:
     present = [value for value in values if value is not None]
     kinds.discard(None.__class__)
     if kinds == {str} and collation is None:
-        return _among_strings(frozenset(present), null=null)
+        return _in_strings(frozenset(present), null=null)
     if kinds and kinds <= {int, Int64}:
-        return _among_integers(frozenset(int(value) for value in present), null=null)
+        return _in_integers(frozenset(int(value) for value in present), null=null)
     if kinds == {ObjectId}:
-        return _among_ids(frozenset(present), null=null)
+        return _in_object_ids(frozenset(present), null=null)
     keys = frozenset(order.key(value, collation) for value in present)
 
     def test(value: Any) -> bool:
@@ -191,7 +191,7 @@ def membership(values: tuple[Any, ...], collation: Any = None) -> Test:
     return test
 
 
-def _among_strings(strings: frozenset[str], *, null: bool) -> Test:
+def _in_strings(strings: frozenset[str], *, null: bool) -> Test:
     def test(value: Any) -> bool:
         kind = value.__class__
         if kind is str:
@@ -203,7 +203,7 @@ def _among_strings(strings: frozenset[str], *, null: bool) -> Test:
     return test
 
 
-def _among_integers(integers: frozenset[int], *, null: bool) -> Test:
+def _in_integers(integers: frozenset[int], *, null: bool) -> Test:
     keys = frozenset(order.key(value) for value in sorted(integers))
     numbers = PLAIN_NUMBERS
 
@@ -218,7 +218,7 @@ def _among_integers(integers: frozenset[int], *, null: bool) -> Test:
     return test
 
 
-def _among_ids(ids: frozenset[ObjectId], *, null: bool) -> Test:
+def _in_object_ids(ids: frozenset[ObjectId], *, null: bool) -> Test:
     def test(value: Any) -> bool:
         if value.__class__ is ObjectId:
             return value in ids
@@ -286,7 +286,7 @@ def bits(op: BitsOp, mask: int, far: tuple[int, ...] = ()) -> Test:
 
     Numbers are sign-extended 64-bit two's complement. Binary data is extended with zeros.
     """
-    asks_for_all = op in ("$bitsAllSet", "$bitsAnyClear")
+    needs_all_bits = op in ("$bitsAllSet", "$bitsAnyClear")
     wanted = op in ("$bitsAllSet", "$bitsAnySet")
     short = mask & (_SIGN_BIT - 1) | (_SIGN_BIT if far or mask >= _SIGN_BIT else 0)
 
@@ -295,13 +295,13 @@ def bits(op: BitsOp, mask: int, far: tuple[int, ...] = ()) -> Test:
         if kind is bytes or kind is Binary:
             value = raw_bytes(value)
             common = int.from_bytes(value, "little") & mask
-            if asks_for_all:
+            if needs_all_bits:
                 return (common == mask and _count_set(value, far) == len(far)) is wanted
             return (common != 0 or _count_set(value, far) != 0) is wanted
         number = _as_long(value)
         if number is None:
             return False
-        return (number & short == short if asks_for_all else number & short != 0) is wanted
+        return (number & short == short if needs_all_bits else number & short != 0) is wanted
 
     return test
 

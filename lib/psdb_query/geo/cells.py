@@ -96,8 +96,8 @@ def children_of(cell: Cell) -> tuple[Cell, ...]:
 
 
 def ancestor_of(cell: Cell, level: int) -> Cell:
-    face, own, i, j = cell
-    return face, level, i >> (own - level), j >> (own - level)
+    face, cell_level, i, j = cell
+    return face, level, i >> (cell_level - level), j >> (cell_level - level)
 
 
 def number_of(cell: Cell) -> int:

@@ -32,14 +32,14 @@ _SLACK: Final = 1e-8
 INSIDE: Final = object()
 """Marks a cell that lies entirely inside the shape."""
 
-Part: TypeAlias = Any
+ClippedShape: TypeAlias = Any
 """The part of a shape that may touch a cell: None, `INSIDE`, or a shape-specific value."""
 
-Narrow: TypeAlias = Callable[[Vector, float, Part], Part]
+Clip: TypeAlias = Callable[[Vector, float, ClippedShape], ClippedShape]
 """Maps a cell's center and radius, and the parent's clipped shape, to the cell's clipped shape."""
 
 
-def cover(narrow: Narrow, whole: Part, cells_max: int, finest: int = FINEST) -> list[Cell]:
+def cover(clip: Clip, whole: ClippedShape, cells_max: int, finest: int = FINEST) -> list[Cell]:
     """Return cells whose union contains a shape.
 
     Args:
@@ -49,30 +49,30 @@ def cover(narrow: Narrow, whole: Part, cells_max: int, finest: int = FINEST) -> 
         finest: The deepest level to use.
     """
     done: list[Cell] = []
-    waiting = deque(_touched(narrow, ROOTS, whole, done))
-    while waiting:
-        cell, part = waiting.popleft()
+    queue = deque(_boundary_cells(clip, ROOTS, whole, done))
+    while queue:
+        cell, part = queue.popleft()
         if cell[1] >= finest:
             done.append(cell)
             continue
         inside: list[Cell] = []
-        smaller = _touched(narrow, children_of(cell), part, inside)
+        smaller = _boundary_cells(clip, children_of(cell), part, inside)
         count = len(inside) + len(smaller)
-        if count > 1 and len(done) + len(waiting) + count > cells_max:
+        if count > 1 and len(done) + len(queue) + count > cells_max:
             done.append(cell)
         else:
             done += inside
-            waiting += smaller
+            queue += smaller
     return done
 
 
-def _touched(
-    narrow: Narrow, cells: Iterable[Cell], part: Part, inside: list[Cell]
-) -> list[tuple[Cell, Part]]:
+def _boundary_cells(
+    clip: Clip, cells: Iterable[Cell], part: ClippedShape, inside: list[Cell]
+) -> list[tuple[Cell, ClippedShape]]:
     """Return the cells that may cross the shape's boundary; append interior ones to `inside`."""
     found = []
     for cell in cells:
-        kept = narrow(centre_of(cell), CELL_RADII[cell[1]], part)
+        kept = clip(centre_of(cell), CELL_RADII[cell[1]], part)
         if kept is INSIDE:
             inside.append(cell)
         elif kept is not None:
@@ -84,17 +84,17 @@ def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
     """Cover a spherical cap."""
     middle, reach = cap.centre, cap.radius + _SLACK
 
-    def narrow(centre: Vector, radius: float, part: Part) -> Part:
+    def clip(centre: Vector, radius: float, part: ClippedShape) -> ClippedShape:
         distance = sphere.angle(middle, centre)
         if distance > reach + radius:
             return None
         return INSIDE if distance + radius <= reach else part
 
-    return cover(narrow, cap, cells_max)
+    return cover(clip, cap, cells_max)
 
 
 @dataclass(slots=True)
-class _Pieces:
+class _Primitives:
     """The parts of a geometry that may touch a cell."""
 
     points: list[Vector] = field(default_factory=list)
@@ -104,39 +104,39 @@ class _Pieces:
 
 def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]:
     """Cover points, lines and polygons."""
-    pieces = _Pieces(
+    primitives = _Primitives(
         list(geometry.points),
         [arc for line in geometry.lines for arc in pairwise(line)],
         [(polygon, list(polygon.edges())) for polygon in geometry.polygons],
     )
-    bound = _bound_of(geometry)
+    bound = _bounding_cap(geometry)
 
-    def narrow(centre: Vector, radius: float, part: Part) -> Part:
+    def clip(centre: Vector, radius: float, part: ClippedShape) -> ClippedShape:
         if bound is not None:
             if sphere.angle(bound[0], centre) > bound[1] + radius:
                 return None
             if radius > 4 * bound[1]:
                 return part  # the shape is much smaller than the cell
-        return _narrowed(part, centre, radius + _SLACK)
+        return _clip_primitives(part, centre, radius + _SLACK)
 
-    return cover(narrow, pieces, cells_max)
+    return cover(clip, primitives, cells_max)
 
 
-def _narrowed(pieces: _Pieces, centre: Vector, reach: float) -> Part:
-    near = _Pieces()
-    for polygon, arcs in pieces.polygons:
+def _clip_primitives(primitives: _Primitives, centre: Vector, reach: float) -> ClippedShape:
+    near = _Primitives()
+    for polygon, arcs in primitives.polygons:
         edges = [arc for arc in arcs if sphere.distance_to_arc(centre, *arc) <= reach]
         if edges:
             near.polygons.append((polygon, edges))
         elif polygon.contains_point(centre):
             return INSIDE
     distance = sphere.distance_to_arc
-    near.points = [point for point in pieces.points if sphere.angle(centre, point) <= reach]
-    near.arcs = [arc for arc in pieces.arcs if distance(centre, *arc) <= reach]
+    near.points = [point for point in primitives.points if sphere.angle(centre, point) <= reach]
+    near.arcs = [arc for arc in primitives.arcs if distance(centre, *arc) <= reach]
     return near if near.points or near.arcs or near.polygons else None
 
 
-def _bound_of(geometry: Geometry) -> tuple[Vector, float] | None:
+def _bounding_cap(geometry: Geometry) -> tuple[Vector, float] | None:
     """Return the center and radius of a bounding cap, or None if the geometry may be large."""
     if geometry.strict:
         return None
@@ -144,7 +144,7 @@ def _bound_of(geometry: Geometry) -> tuple[Vector, float] | None:
     vertices += [vertex for polygon in geometry.polygons for vertex in polygon.outer.vertices]
     total = (0.0, 0.0, 0.0)
     for vertex in vertices:
-        total = sphere.blend(total, 1, vertex, 1)
+        total = sphere.linear_combination(total, 1, vertex, 1)
     if sphere.length(total) < len(vertices) / 2:
         return None
     centre = sphere.unit(total)

@@ -100,7 +100,7 @@ def _line(value: Any) -> tuple[Vector, ...]:
 
 def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
     for index, (a, b) in enumerate(pairwise(points)):
-        if sphere.length(sphere.blend(a, 1, b, 1)) < sphere.TOUCH:
+        if sphere.length(sphere.linear_combination(a, 1, b, 1)) < sphere.TOUCH:
             message = f"{prefix}: vertices {index} and {index + 1} are antipodal {text_of(value)}"
             raise bad(message)
 
@@ -161,20 +161,20 @@ def check_holes(shape: Any) -> None:
     """
     kind = shape.get("type") if shape.__class__ is dict else None
     if kind == "Polygon" and len(shape["coordinates"]) > 1:
-        _check_apart(parse_geometry(shape).polygons[0], shape["coordinates"])
+        _check_holes_disjoint(parse_geometry(shape).polygons[0], shape["coordinates"])
     elif kind == "MultiPolygon":
         for part in shape["coordinates"]:
             check_holes({"type": "Polygon", "coordinates": part})
 
 
-def _check_apart(polygon: Polygon, value: Any) -> None:
-    around = [frozenset(edge) for edge in polygon.outer.edges]
+def _check_holes_disjoint(polygon: Polygon, value: Any) -> None:
+    exterior_edges = [frozenset(edge) for edge in polygon.outer.edges]
     for number, hole in enumerate(polygon.holes, 1):
         for at, edge in enumerate(hole.edges):
-            if frozenset(edge) in around:
+            if frozenset(edge) in exterior_edges:
                 raise bad(
                     f"Polygon isn't valid: Duplicate edge: loop {number}, edge {at} and loop 0, "
-                    f"edge {around.index(frozenset(edge))} {text_of(value)}"
+                    f"edge {exterior_edges.index(frozenset(edge))} {text_of(value)}"
                 )
             if any(
                 max(sphere.distance_to_arc(p, *outer) for p in edge) <= sphere.TOUCH

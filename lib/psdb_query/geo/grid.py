@@ -70,17 +70,17 @@ class Grid(Struct, frozen=True):
     def cover(self, region: FlatRegion, cells_max: int) -> list[Square]:
         """Return cells whose union contains the part of the region that is inside the grid."""
         done: list[Square] = []
-        waiting = deque([ROOT] if may_touch(region, self.box(ROOT)) else [])
-        while waiting:
-            square = waiting.popleft()
+        queue = deque([ROOT] if may_touch(region, self.box(ROOT)) else [])
+        while queue:
+            square = queue.popleft()
             if square[0] >= self.bits:
                 done.append(square)
                 continue
-            smaller = [one for one in children_of(square) if may_touch(region, self.box(one))]
-            if len(smaller) > 1 and len(done) + len(waiting) + len(smaller) > cells_max:
+            smaller = [child for child in children_of(square) if may_touch(region, self.box(child))]
+            if len(smaller) > 1 and len(done) + len(queue) + len(smaller) > cells_max:
                 done.append(square)
             else:
-                waiting += smaller
+                queue += smaller
         return done
 
 
@@ -132,7 +132,7 @@ def flat_reach(p: Flat, box: tuple[float, float, float, float]) -> float:
     return math.hypot(max(abs(x1 - p[0]), abs(p[0] - x2)), max(abs(y1 - p[1]), abs(p[1] - y2)))
 
 
-def _around(box: tuple[float, float, float, float]) -> tuple[sphere.Vector, float] | None:
+def _bounding_cap(box: tuple[float, float, float, float]) -> tuple[sphere.Vector, float] | None:
     """Return a bounding cap for the valid part of a longitude-latitude rectangle."""
     x1, x2, y1, y2 = box
     x1, x2, y1, y2 = max(x1, -180.0), min(x2, 180.0), max(y1, -90.0), min(y2, 90.0)
@@ -148,11 +148,11 @@ def _around(box: tuple[float, float, float, float]) -> tuple[sphere.Vector, floa
 
 def sphere_distance(p: sphere.Vector, box: tuple[float, float, float, float]) -> float:
     """Return a lower bound on the angle from a point to a longitude-latitude rectangle."""
-    around = _around(box)
-    return math.inf if around is None else max(0.0, sphere.angle(p, around[0]) - around[1])
+    cap = _bounding_cap(box)
+    return math.inf if cap is None else max(0.0, sphere.angle(p, cap[0]) - cap[1])
 
 
 def sphere_reach(p: sphere.Vector, box: tuple[float, float, float, float]) -> float:
     """Return an upper bound on the angle from a point to any point of such a rectangle."""
-    around = _around(box)
-    return math.inf if around is None else sphere.angle(p, around[0]) + around[1]
+    cap = _bounding_cap(box)
+    return math.inf if cap is None else sphere.angle(p, cap[0]) + cap[1]

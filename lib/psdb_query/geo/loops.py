@@ -53,7 +53,9 @@ class Loop:
         others = (edge for i, edge in enumerate(self.edges) if i != index)
         room = min(sphere.distance_to_arc(at, c, d) for c, d in others)
         offset = side * min(_REFERENCE_OFFSET, room / 4)
-        return sphere.unit(sphere.blend(at, 1, sphere.unit(sphere.cross(a, b)), offset))
+        return sphere.unit(
+            sphere.linear_combination(at, 1, sphere.unit(sphere.cross(a, b)), offset)
+        )
 
     def _find_anchors(self) -> list[Vector]:
         """Return interior reference points next to the longest edges."""
@@ -64,7 +66,7 @@ class Loop:
         """Return the center and cosine of a bounding cap smaller than a hemisphere, or None."""
         total = (0.0, 0.0, 0.0)
         for vertex in self.vertices:
-            total = sphere.blend(total, 1, vertex, 1)
+            total = sphere.linear_combination(total, 1, vertex, 1)
         if sphere.length(total) < _PARALLEL:
             return None
         centre = sphere.unit(total)
@@ -101,7 +103,7 @@ class Loop:
             left, right = sides[index - 1], sides[index]
             if (left >= 0) == (right >= 0):
                 continue
-            at = sphere.blend(a, abs(right), b, abs(left))
+            at = sphere.linear_combination(a, abs(right), b, abs(left))
             if dot(cross(start, at), plane) > 0 and dot(cross(at, end), plane) > 0:
                 count += 1
         return count
@@ -194,8 +196,8 @@ class Polygon:
 
     def touches_line(self, points: Sequence[Vector]) -> bool:
         """Return whether a line enters the interior or shares an edge in the same direction."""
-        own = set(self.edges())
-        return any((a, b) in own or self._is_entered(a, b) for a, b in pairwise(points))
+        edges = set(self.edges())
+        return any((a, b) in edges or self._is_entered(a, b) for a, b in pairwise(points))
 
     def touches_polygon(self, other: Polygon) -> bool:
         """Return whether the interiors of the polygons overlap."""

@@ -120,27 +120,27 @@ def parse_intersects(spec: Document) -> Region:
 def parse_near(spec: Document) -> NearPoint:
     """Parse `$near`, `$nearSphere` or `$geoNear` in the legacy or the `$geometry` syntax."""
     operator, value = next(iter(spec.items()))
-    if not is_old_point(value):
-        return _parse_new(spec, value)
-    least, most = _old_limits(spec)
+    if not is_legacy_syntax(value):
+        return _parse_geometry_syntax(spec, value)
+    min_distance, max_distance = _legacy_limits(spec)
     if value.__class__ is dict and "coordinates" in value:
         x, y = _geojson_point(value)
-        return near_sphere(x, y, metres=True, least=least, most=most)
+        return near_sphere(x, y, meters=True, min_distance=min_distance, max_distance=max_distance)
     items = _items(value)
     if len(items) == 3 and is_number(items[2]):
-        most = number(items[2])
-        if not most >= 0:
+        max_distance = number(items[2])
+        if not max_distance >= 0:
             raise MongoError(18522, "max distance must be non-negative")
         items = items[:2]
     x, y = flat_point(items)
     if operator != "$nearSphere":
-        return NearPoint((x, y), None, 1.0, least, most)
+        return NearPoint((x, y), None, 1.0, min_distance, max_distance)
     if not geojson.on_sphere(x, y):
         raise bad("Legacy point is out of bounds for spherical query")
-    return near_sphere(x, y, metres=False, least=least, most=most)
+    return near_sphere(x, y, meters=False, min_distance=min_distance, max_distance=max_distance)
 
 
-def is_old_point(value: Any) -> bool:
+def is_legacy_syntax(value: Any) -> bool:
     """Return whether an operand uses the legacy syntax: a point without `$geometry`."""
     items = _items(value)
     if len(items) >= 2 and is_number(items[0]) and is_number(items[1]):
@@ -150,27 +150,27 @@ def is_old_point(value: Any) -> bool:
     return bool(value.get("type", "Point") == "Point")
 
 
-def _old_limits(spec: Document) -> tuple[float, float]:
-    least, most = 0.0, math.inf
+def _legacy_limits(spec: Document) -> tuple[float, float]:
+    min_distance, max_distance = 0.0, math.inf
     for name, value in list(spec.items())[1:]:
         if name == "$minDistance":
             if not is_number(value):
                 raise MongoError(16893, "$minDistance must be a number")
-            least = number(value)
-            if not least >= 0:
+            min_distance = number(value)
+            if not min_distance >= 0:
                 raise MongoError(16894, "$minDistance must be non-negative")
         elif name == "$maxDistance":
             if not is_number(value):
                 raise MongoError(16895, "$maxDistance must be a number")
-            most = number(value)
-            if not most >= 0:
+            max_distance = number(value)
+            if not max_distance >= 0:
                 raise MongoError(16896, "$maxDistance must be non-negative")
         elif name != "$uniqueDocs":
             raise MongoError(34413, f"invalid argument in geo near query: {name}")
-    return least, most
+    return min_distance, max_distance
 
 
-def _parse_new(spec: Document, value: Any) -> NearPoint:
+def _parse_geometry_syntax(spec: Document, value: Any) -> NearPoint:
     for name in list(spec)[1:]:
         if name in ("$geoNear", "$near", "$nearSphere"):
             raise bad("Too many geoNear expressions")
@@ -181,24 +181,24 @@ def _parse_new(spec: Document, value: Any) -> NearPoint:
             f"found: {name}: {text_of(spec[name])}"
         )
     point: tuple[float, float] | None = None
-    least, most = 0.0, math.inf
+    min_distance, max_distance = 0.0, math.inf
     fields = value if value.__class__ is dict else {str(i): v for i, v in enumerate(value)}
     for name, item in fields.items():
         if name == "$geometry":
             if item.__class__ in (dict, list):
                 point = _geometry_point(item)
         elif name == "$minDistance":
-            least = _new_limit(name, item)
+            min_distance = _geometry_limit(name, item)
         elif name == "$maxDistance":
-            most = _new_limit(name, item)
+            max_distance = _geometry_limit(name, item)
         else:
             raise bad(f"invalid argument in geo near query: {name}")
     if point is None:
         raise bad("$geometry is required for geo near query")
-    return near_sphere(*point, metres=True, least=least, most=most)
+    return near_sphere(*point, meters=True, min_distance=min_distance, max_distance=max_distance)
 
 
-def _new_limit(name: str, value: Any) -> float:
+def _geometry_limit(name: str, value: Any) -> float:
     if not is_number(value):
         raise bad(f"{name} must be a number")
     limit = number(value)

@@ -113,15 +113,20 @@ class NearPoint(Struct, frozen=True):
             if not (geometry.points or geometry.lines or geometry.polygons):
                 return None
             # Radians are derived from meters too, so that the rounding matches MongoDB's.
-            metres = geometry.distance(self.point) * sphere.EARTH_RADIUS_METRES
-            found = metres if self.is_geojson else metres / sphere.EARTH_RADIUS_METRES
+            meters = geometry.distance(self.point) * sphere.EARTH_RADIUS_METERS
+            found = meters if self.is_geojson else meters / sphere.EARTH_RADIUS_METERS
         return found if self.min_distance <= found <= self.max_distance else None
 
 
 def near_sphere(
-    longitude: float, latitude: float, *, metres: bool, least: float = 0.0, most: float = math.inf
+    longitude: float,
+    latitude: float,
+    *,
+    meters: bool,
+    min_distance: float = 0.0,
+    max_distance: float = math.inf,
 ) -> NearPoint:
     """Return a query point for spherical distances, in meters or in radians."""
-    unit = sphere.EARTH_RADIUS_METRES if metres else 1.0
-    point = sphere.spot(longitude, latitude)
-    return NearPoint((longitude, latitude), point, unit, least, most)
+    unit = sphere.EARTH_RADIUS_METERS if meters else 1.0
+    point = sphere.distance_origin(longitude, latitude)
+    return NearPoint((longitude, latitude), point, unit, min_distance, max_distance)

@@ -44,7 +44,7 @@ class Geometry(Struct, frozen=True):
 
     def _touches_point(self, point: Vector) -> bool:
         return (
-            any(sphere.angle(point, mine) <= TOUCH for mine in self.points)
+            any(sphere.angle(point, candidate) <= TOUCH for candidate in self.points)
             or any(_on_line(point, line) for line in self.lines)
             or any(polygon.contains_point(point) for polygon in self.polygons)
         )
@@ -52,7 +52,7 @@ class Geometry(Struct, frozen=True):
     def _touches_line(self, line: tuple[Vector, ...]) -> bool:
         return (
             any(_on_line(point, line) for point in self.points)
-            or any(_lines_touch(line, mine) for mine in self.lines)
+            or any(_lines_touch(line, candidate) for candidate in self.lines)
             or any(polygon.touches_line(line) for polygon in self.polygons)
         )
 
@@ -60,7 +60,7 @@ class Geometry(Struct, frozen=True):
         return (
             any(polygon.contains_point(point) for point in self.points)
             or any(polygon.touches_line(line) for line in self.lines)
-            or any(polygon.touches_polygon(mine) for mine in self.polygons)
+            or any(polygon.touches_polygon(candidate) for candidate in self.polygons)
         )
 
     def distance(self, p: Vector) -> float:

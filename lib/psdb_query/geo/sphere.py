@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 Vector: TypeAlias = tuple[float, float, float]
 
-EARTH_RADIUS_METRES: Final = 6_378_100.0
+EARTH_RADIUS_METERS: Final = 6_378_100.0
 """The radius that MongoDB uses to convert angles to meters."""
 
 TOUCH: Final = 1e-9
@@ -31,7 +31,7 @@ def from_degrees(longitude: float, latitude: float) -> Vector:
     return (flat * math.cos(theta), flat * across, math.sin(phi))
 
 
-def spot(longitude: float, latitude: float) -> Vector:
+def distance_origin(longitude: float, latitude: float) -> Vector:
     """Return the point at a longitude and latitude as the origin for measuring distances.
 
     Unlike `from_degrees`, this does not correct rounding errors at the poles.
@@ -59,7 +59,7 @@ def unit(a: Vector) -> Vector:
     return (a[0] / size, a[1] / size, a[2] / size)
 
 
-def blend(a: Vector, s: float, b: Vector, t: float) -> Vector:
+def linear_combination(a: Vector, s: float, b: Vector, t: float) -> Vector:
     """Return `s*a + t*b`."""
     return (a[0] * s + b[0] * t, a[1] * s + b[1] * t, a[2] * s + b[2] * t)
 
@@ -76,7 +76,7 @@ def angle(a: Vector, b: Vector) -> float:
 
 def middle(a: Vector, b: Vector) -> Vector:
     """Return the midpoint of an arc."""
-    return unit(blend(a, 1, b, 1))
+    return unit(linear_combination(a, 1, b, 1))
 
 
 def distance_to_arc(p: Vector, a: Vector, b: Vector) -> float:
@@ -90,10 +90,10 @@ def distance_to_arc(p: Vector, a: Vector, b: Vector) -> float:
 
 def nearest_on_arc(p: Vector, a: Vector, b: Vector) -> Vector:
     """Return the point of the arc that is nearest to a point."""
-    normal = cross(blend(b, 1, a, 1), blend(b, 1, a, -1))
+    normal = cross(linear_combination(b, 1, a, 1), linear_combination(b, 1, a, -1))
     size = dot(normal, normal)
     if size > _TINY * _TINY:
-        foot = blend(p, 1, normal, -dot(p, normal) / size)
+        foot = linear_combination(p, 1, normal, -dot(p, normal) / size)
         if dot(cross(normal, a), foot) > 0 and dot(cross(b, normal), foot) > 0:
             return unit(foot)
     return a if dot(p, a) >= dot(p, b) else b
@@ -117,12 +117,12 @@ def crossing(a: Vector, b: Vector, c: Vector, d: Vector) -> Vector | None:
     side_a, side_b = dot(second, a), dot(second, b)
     if (side_a >= 0) == (side_b >= 0):
         return None
-    point = blend(c, abs(side_d), d, abs(side_c))
+    point = linear_combination(c, abs(side_d), d, abs(side_c))
     if length(point) < _TINY:
         return None
     point = unit(point)
     # The great circles cross at two antipodal points; only one can lie on the arc from a to b.
-    return point if dot(point, blend(a, 1, b, 1)) > 0 else None
+    return point if dot(point, linear_combination(a, 1, b, 1)) > 0 else None
 
 
 def arcs_touch(a: Vector, b: Vector, c: Vector, d: Vector) -> bool:

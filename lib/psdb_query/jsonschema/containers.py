@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.describe import type_name
 from psdb_query.jsonschema import operands
-from psdb_query.jsonschema.rules import Rule, Schema, simple
+from psdb_query.jsonschema.rules import Rule, Schema, simple_rule
 
 Parse: TypeAlias = Callable[[Document], Schema]
 
@@ -45,7 +45,7 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     def explain(value: Any) -> Document:
         return {
             "propertiesNotSatisfied": [
-                {"propertyName": name, **schema.labels(), "details": schema.broken(value[name])}
+                {"propertyName": name, **schema.labels(), "details": schema.violations(value[name])}
                 for name, schema in pairs
                 if name in value and not schema.validates(value[name])
             ]
@@ -138,7 +138,7 @@ def pattern_properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
                     "propertyName": name,
                     "regexMatched": pattern,
                     **schema.labels(),
-                    "details": schema.broken(value[name]),
+                    "details": schema.violations(value[name]),
                 }
                 for name, pattern, schema in patterns.failures(value)
             ]
@@ -181,7 +181,7 @@ def additional_properties_rule(spec: Document, keyword: str, parse: Parse) -> Ru
         return {
             "reason": "at least one additional property did not match the subschema",
             "failingProperty": name,
-            "details": schema.broken(value[name]),
+            "details": schema.violations(value[name]),
         }
 
     return Rule(keyword, lambda value: failing(value) is None, explain)
@@ -209,7 +209,7 @@ def dependencies_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
                 continue
             if isinstance(need, Schema):
                 if not need.validates(value):
-                    out.append({"conditionalProperty": name, "details": need.broken(value)})
+                    out.append({"conditionalProperty": name, "details": need.violations(value)})
             else:
                 missing = [other for other in need if other not in value]
                 if missing:
@@ -255,7 +255,7 @@ def item_count_rule(spec: Document, keyword: str) -> Rule:
         return len(value) >= limit if least else len(value) <= limit
 
     reason = "array did not match specified length"
-    return simple(keyword, {keyword: spec[keyword]}, check, reason, (4,), ("array",))
+    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason, (4,), ("array",))
 
 
 def unique_rule(spec: Document, keyword: str) -> Rule | None:
@@ -291,11 +291,11 @@ def items_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
         return _tuple_rule(operand, keyword, parse)
     if operand.__class__ is not dict:
         operands.mismatch(keyword, f"must be an array or an object, not {type_name(operand)}")
-    sentence = "At least one item did not match the sub-schema"
-    return _each_rule(keyword, parse(operand), 0, sentence)
+    reason_text = "At least one item did not match the sub-schema"
+    return _each_rule(keyword, parse(operand), 0, reason_text)
 
 
-def _each_rule(keyword: str, schema: Schema, start: int, sentence: str) -> Rule:
+def _each_rule(keyword: str, schema: Schema, start: int, reason_text: str) -> Rule:
     def failing(value: Any) -> int | None:
         if value.__class__ is list:
             for index in range(start, len(value)):
@@ -307,10 +307,10 @@ def _each_rule(keyword: str, schema: Schema, start: int, sentence: str) -> Rule:
         index = failing(value)
         assert index is not None
         return {
-            "reason": sentence,
+            "reason": reason_text,
             "itemIndex": index,
             **schema.labels(),
-            "details": schema.broken(value[index]),
+            "details": schema.violations(value[index]),
         }
 
     return Rule(keyword, lambda value: failing(value) is None, explain)
@@ -341,7 +341,7 @@ def _tuple_rule(operand: list[Any], keyword: str, parse: Parse) -> Rule:
                 {
                     "itemIndex": index,
                     **schemas[index].labels(),
-                    "details": schemas[index].broken(value[index]),
+                    "details": schemas[index].violations(value[index]),
                 }
                 for index in failing(value)
             ]
@@ -364,8 +364,8 @@ def additional_items_rule(spec: Document, keyword: str, parse: Parse) -> Rule | 
     assert isinstance(items, list)
     start = len(items)
     if schema is not None:
-        sentence = "At least one additional item did not match the sub-schema"
-        return _each_rule(keyword, schema, start, sentence)
+        reason_text = "At least one additional item did not match the sub-schema"
+        return _each_rule(keyword, schema, start, reason_text)
 
     def explain(value: Any) -> Document:
         return {
@@ -397,7 +397,7 @@ def combination_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
             return {"reason": "more than one subschema matched", "matchingSchemaIndexes": matching}
         return {
             "schemasNotSatisfied": [
-                {"index": index, **schema.labels(), "details": schema.broken(value)}
+                {"index": index, **schema.labels(), "details": schema.violations(value)}
                 for index, schema in enumerate(schemas)
                 if index not in matching
             ]

@@ -44,7 +44,7 @@ class Schema(Struct, frozen=True):
     rules: tuple[Rule, ...]
     title: str | None = None
     description: str | None = None
-    stated: int | None = None
+    declared_type: int | None = None
     """The first type code of `type` or `bsonType`."""
 
     def validates(self, value: Any) -> bool:
@@ -53,7 +53,7 @@ class Schema(Struct, frozen=True):
                 return False
         return True
 
-    def broken(self, value: Any) -> list[Document]:
+    def violations(self, value: Any) -> list[Document]:
         """Return the error details of each rule that a value violates."""
         out = []
         for rule in self.rules:
@@ -66,7 +66,7 @@ class Schema(Struct, frozen=True):
 
     def _mismatched(self, rule: Rule, value: Any) -> bool:
         """Return whether a rule for the declared type received a value of another type."""
-        if rule.mismatch is None or self.stated not in rule.applies:
+        if rule.mismatch is None or self.declared_type not in rule.applies:
             return False
         return type_code(value) not in rule.applies
 
@@ -84,11 +84,11 @@ class Schema(Struct, frozen=True):
         return {
             "operatorName": "$jsonSchema",
             **self.labels(),
-            "schemaRulesNotSatisfied": self.broken(document),
+            "schemaRulesNotSatisfied": self.violations(document),
         }
 
 
-def simple(
+def simple_rule(
     name: str,
     specified: Document,
     check: Check,

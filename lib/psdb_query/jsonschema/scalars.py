@@ -16,7 +16,7 @@ from psdb_query.filters.predicates import NUMBERS, comparison, is_nan
 from psdb_query.filters.tree import CompareOp
 from psdb_query.filters.types import NUMBER_CODES, TYPE_CODES, type_code
 from psdb_query.jsonschema import operands
-from psdb_query.jsonschema.rules import Rule, simple
+from psdb_query.jsonschema.rules import Rule, simple_rule
 
 _JSON_TYPES: Final[dict[str, tuple[int, ...]]] = {
     "array": (4,),
@@ -37,7 +37,7 @@ _BSON_TYPES: Final[dict[str, tuple[int, ...]]] = {
 _NUMBER_NAMES: Final = ("decimal", "double", "int", "long")
 
 
-def stated_type(spec: Document) -> int | None:
+def first_declared_type(spec: Document) -> int | None:
     """Return the first type code that a schema declares, or None."""
     for keyword in ("type", "bsonType"):
         if keyword in spec:
@@ -100,7 +100,7 @@ def limit_rule(spec: Document, keyword: str) -> Rule:
     def check(value: Any) -> bool:
         return value.__class__ not in NUMBERS or test(value)
 
-    return simple(keyword, specified, check, "comparison failed", NUMBER_CODES)
+    return simple_rule(keyword, specified, check, "comparison failed", NUMBER_CODES)
 
 
 def exclusive_check(spec: Document, keyword: str) -> None:
@@ -126,7 +126,7 @@ def multiple_rule(spec: Document, keyword: str) -> Rule:
         return number is not None and number % step == 0
 
     reason = "considered value is not a multiple of the specified value"
-    return simple(keyword, {keyword: divisor}, check, reason, NUMBER_CODES, _NUMBER_NAMES)
+    return simple_rule(keyword, {keyword: divisor}, check, reason, NUMBER_CODES, _NUMBER_NAMES)
 
 
 def _fraction(value: Any) -> Fraction | None:
@@ -152,7 +152,7 @@ def length_rule(spec: Document, keyword: str) -> Rule:
         return len(value) >= limit if least else len(value) <= limit
 
     reason = "specified string length was not satisfied"
-    return simple(keyword, {keyword: spec[keyword]}, check, reason, (2,), ("string",))
+    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason, (2,), ("string",))
 
 
 def pattern_rule(spec: Document, keyword: str) -> Rule:
@@ -165,7 +165,7 @@ def pattern_rule(spec: Document, keyword: str) -> Rule:
 
     reason = "regular expression did not match"
     expected = ("regex", "string", "symbol")
-    return simple(keyword, {keyword: spec[keyword]}, check, reason, (2,), expected)
+    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason, (2,), expected)
 
 
 def enum_rule(spec: Document, keyword: str) -> Rule:
@@ -184,7 +184,7 @@ def enum_rule(spec: Document, keyword: str) -> Rule:
     def check(value: Any) -> bool:
         return operands.unordered_key(value) in keys
 
-    return simple(keyword, {keyword: values}, check, "value was not found in enum")
+    return simple_rule(keyword, {keyword: values}, check, "value was not found in enum")
 
 
 _ENCRYPTED_SUBTYPE: Final = 6

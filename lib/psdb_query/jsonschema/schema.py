@@ -142,4 +142,6 @@ def _parse(spec: Document, depth: int) -> Schema:
         if rule is not None:
             found[keyword] = rule
     rules = tuple(found[keyword] for keyword in _ORDER if keyword in found)
-    return Schema(rules, spec.get("title"), spec.get("description"), scalars.stated_type(spec))
+    return Schema(
+        rules, spec.get("title"), spec.get("description"), scalars.first_declared_type(spec)
+    )

@@ -24,14 +24,14 @@ Reshape: TypeAlias = Callable[[Document], Document]
 """Step 1: keeps and drops the fields of a document."""
 Setter: TypeAlias = Callable[[Document, Document, Env], None]
 """Step 2: `(root document, output, env)` sets the computed fields of the output in place."""
-Cut: TypeAlias = Callable[[Document, Document, Env], Document]
+Trim: TypeAlias = Callable[[Document, Document, Env], Document]
 """Step 3: `(root document, output, env)` returns the output with one array trimmed."""
 Locate: TypeAlias = Callable[[Document, Env], "str | None"]
 """Returns the array index at which the filter matched a document."""
 Apply: TypeAlias = Callable[[Document, Env], Document]
 
 _COMPUTED: Final = (tree.Compute, tree.ElemMatch)
-_CUTS: Final = (tree.Positional, tree.Slice)
+_TRIMMING: Final = (tree.Positional, tree.Slice)
 
 
 class _Compiler(Struct, frozen=True):
@@ -114,7 +114,7 @@ class _Compiler(Struct, frozen=True):
 
 
 def _keeps(child: tree.Fields | tree.Leaf) -> bool:
-    return isinstance(child, (tree.Keep, *_CUTS))
+    return isinstance(child, (tree.Keep, *_TRIMMING))
 
 
 def _include(kept: frozenset[str], nested: dict[str, Callable[[Any], Any]]) -> Reshape:
@@ -189,22 +189,22 @@ def _set_nested(name: str, inner: Setter) -> Setter:
 # Step 3: trim arrays.
 
 
-def _cuts(fields: tree.Fields, prefix: tuple[str, ...], locate: Locate | None) -> list[Cut]:
-    out: list[Cut] = []
+def _trims(fields: tree.Fields, prefix: tuple[str, ...], locate: Locate | None) -> list[Trim]:
+    out: list[Trim] = []
     for name, child in fields.children.items():
         path = (*prefix, name)
         if isinstance(child, tree.Fields):
-            out.extend(_cuts(child, path, locate))
+            out.extend(_trims(child, path, locate))
         elif isinstance(child, tree.Slice):
-            out.append(_slice_cut(path, child))
+            out.append(_slice_trim(path, child))
         elif isinstance(child, tree.Positional):
             assert locate is not None
-            out.append(_positional_cut(path, locate))
+            out.append(_positional_trim(path, locate))
     return out
 
 
-def _slice_cut(path: tuple[str, ...], leaf: tree.Slice) -> Cut:
-    def cut(document: Document, at: int) -> Document:
+def _slice_trim(path: tuple[str, ...], leaf: tree.Slice) -> Trim:
+    def trim(document: Document, at: int) -> Document:
         name = path[at]
         if name not in document:
             return document
@@ -214,12 +214,12 @@ def _slice_cut(path: tuple[str, ...], leaf: tree.Slice) -> Cut:
             if last:
                 value = slice_array(value, leaf.skip, leaf.limit)
             else:
-                value = [cut(e, at + 1) if e.__class__ is dict else e for e in value]
+                value = [trim(e, at + 1) if e.__class__ is dict else e for e in value]
         elif value.__class__ is dict and not last:
-            value = cut(value, at + 1)
+            value = trim(value, at + 1)
         return {**document, name: value}
 
-    return lambda _root, out, _env: cut(out, 0)
+    return lambda _root, out, _env: trim(out, 0)
 
 
 def slice_array(array: list[Any], skip: int | None, limit: int) -> list[Any]:
@@ -230,20 +230,20 @@ def slice_array(array: list[Any], skip: int | None, limit: int) -> list[Any]:
     return array[start : start + limit]
 
 
-def _positional_cut(path: tuple[str, ...], locate: Locate) -> Cut:
+def _positional_trim(path: tuple[str, ...], locate: Locate) -> Trim:
     """Reduce the first array on the path to the element that matched the filter."""
 
-    def cut(root: Document, document: Document, at: int, env: Env) -> Document:
+    def trim(root: Document, document: Document, at: int, env: Env) -> Document:
         name = path[at]
         value = document.get(name)
         if value.__class__ is list:
             return {**document, name: [_element(value, locate(root, env))]}
         if value.__class__ is dict and at + 1 < len(path):
             assert isinstance(value, dict)
-            return {**document, name: cut(root, value, at + 1, env)}
+            return {**document, name: trim(root, value, at + 1, env)}
         return document
 
-    return lambda root, out, env: cut(root, out, 0, env)
+    return lambda root, out, env: trim(root, out, 0, env)
 
 
 def _element(array: list[Any], position: str | None) -> Any:
@@ -259,16 +259,16 @@ def compile_parsed(parsed: tree.Parsed, ctx: CompileContext, locate: Locate | No
     compiler = _Compiler(parsed.kind, ctx)
     reshape = compiler.reshape(parsed.root)
     setter = compiler.setter(parsed.root)
-    cuts = _cuts(parsed.root, (), locate)
-    if setter is None and not cuts:
+    trims = _trims(parsed.root, (), locate)
+    if setter is None and not trims:
         return lambda document, _env: reshape(document)
 
     def apply(document: Document, env: Env) -> Document:
         out = reshape(document)
         if setter is not None:
             setter(document, out, env)
-        for cut in cuts:
-            out = cut(document, out, env)
+        for trim in trims:
+            out = trim(document, out, env)
         return out
 
     return apply

@@ -25,7 +25,7 @@ _FLAGS: Final = frozenset({Decimal128, Int64, bool, float, int})
 """The types whose truth value includes or excludes a field."""
 _NUMBERS: Final = _FLAGS - {bool}
 
-_MIDDLE: Final = (
+_POSITIONAL_IN_MIDDLE: Final = (
     "As of 4.4, it's illegal to specify positional operator in the middle of a path."
     "Positional projection may only be used at the end, for example: a.b.$. If the query "
     "previously used a form like a.b.$.d, remove the parts following the '$' and the results "
@@ -82,7 +82,7 @@ class _Parser:
         if positional and not self.find:
             raise MongoError(31324, "Cannot use positional projection in aggregation projection")
         if ".$." in name:
-            raise MongoError(31394, _MIDDLE)
+            raise MongoError(31394, _POSITIONAL_IN_MIDDLE)
         if value.__class__ is dict and not (self.additions_only and not value):
             if positional:
                 message = "positional projection cannot be used with an expression or sub object"

@@ -83,7 +83,7 @@ class BucketKey(GroupKey):
         return self._default
 
 
-def check_group_by(stage: str, code: int, value: Any, what: str) -> Any:
+def check_group_by(stage: str, code: int, value: Any, suffix: str) -> Any:
     """Check that `groupBy` is a `$`-prefixed path or an expression."""
     if type(value) is dict and next(iter(value), "").startswith("$"):
         return value
@@ -92,7 +92,7 @@ def check_group_by(stage: str, code: int, value: Any, what: str) -> Any:
     raise MongoError(
         code,
         f"The {stage} 'groupBy' field must be defined as a $-prefixed path or an expression"
-        f"{what}, but found: {text_of(value)}.",
+        f"{suffix}, but found: {text_of(value)}.",
     )
 
 
@@ -120,7 +120,9 @@ def _parse_bucket(spec: Any, context: StageContext) -> list[Stage]:
     if "groupBy" not in spec or "boundaries" not in spec:
         raise MongoError(40198, "$bucket requires 'groupBy' and 'boundaries' to be specified.")
     _check_default(boundaries, default, ctx)
-    accumulators = {name: compile_accumulator(name, one, ctx) for name, one in output.items()}
+    accumulators = {
+        name: compile_accumulator(name, operand, ctx) for name, operand in output.items()
+    }
     key = BucketKey(spec["groupBy"], boundaries, default, ctx)
     group = GroupStage(key, accumulators, collation=ctx.collation)
     return [group, *parse_sort({"_id": 1}, context)]

@@ -16,7 +16,7 @@ from psdb_query.numeric import as_int32, is_number
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.bucket import check_group_by
 from psdb_query.stages.granularity import Rounder, find_rounder
-from psdb_query.stages.model import REPLACED, Modified, Run, Stage, StageContext, rechunk
+from psdb_query.stages.model import REPLACED, ModifiedPaths, Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import ExternalSort, Record
 
@@ -30,7 +30,7 @@ class BucketAutoStage(Stage):
     """
 
     name = "$bucketAuto"
-    closed = True
+    reads_exhaustive = True
 
     def __init__(
         self,
@@ -60,11 +60,11 @@ class BucketAutoStage(Stage):
                 await run.ports.checkpoint(len(batch))
                 await entries.add(self._records(batch, run.env), sizes_of(batch))
                 total += len(batch)
-            filler = _Filler(self, run, total)
+            builder = _BucketBuilder(self, run, total)
             async for records in entries.sorted():
                 for _, record in records:
-                    filler.add(record["v"], record["d"])
-            async for part in rechunk(filler.finish()):
+                    builder.add(record["v"], record["d"])
+            async for part in rechunk(builder.finish()):
                 yield part
         finally:
             await entries.close()
@@ -77,14 +77,14 @@ class BucketAutoStage(Stage):
             for value, doc in zip(values, batch, strict=True)
         ]
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:
         return {"$bucketAuto": self.spec}
 
 
-class _Filler:
+class _BucketBuilder:
     """Fills consecutive buckets from values in sorted order."""
 
     def __init__(self, stage: BucketAutoStage, run: Run, total: int) -> None:
@@ -127,7 +127,9 @@ class _Filler:
             self.least = self.done[-1]["_id"]["max"]
         else:
             self.least = value if rounder is None else rounder.down(value)
-        self.columns = [one.new_column() for one in self.stage.accumulators.values()]
+        self.columns = [
+            accumulator.new_column() for accumulator in self.stage.accumulators.values()
+        ]
         for column in self.columns:
             column.open([None])
         self.boundary = MISSING
@@ -197,7 +199,9 @@ def _parse_bucket_auto(spec: Any, context: StageContext) -> list[Stage]:
     if "groupBy" not in spec or "buckets" not in spec:
         raise MongoError(40246, "$bucketAuto requires 'groupBy' and 'buckets' to be specified.")
     output = output or {"count": {"$sum": 1}}
-    accumulators = {name: compile_accumulator(name, one, ctx) for name, one in output.items()}
+    accumulators = {
+        name: compile_accumulator(name, operand, ctx) for name, operand in output.items()
+    }
     group_by = compile_expression(spec["groupBy"], ctx)
     return [BucketAutoStage(spec, group_by, buckets, accumulators, rounder, ctx.collation)]
 

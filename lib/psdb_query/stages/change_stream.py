@@ -15,7 +15,7 @@ from psdb_base import resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.resume_tokens import ResumeToken
 from psdb_base.values import Document
-from psdb_query.stages.model import REPLACED, Modified, Stage, StageContext
+from psdb_query.stages.model import REPLACED, ModifiedPaths, Stage, StageContext
 from psdb_query.stages.specs import check_object
 from psdb_query.stages.table import STAGES
 
@@ -78,13 +78,13 @@ class ChangeStream(Struct, frozen=True):
 
 class ChangeStreamStage(Stage):
     name = NAME
-    closed = True
+    reads_exhaustive = True
 
     def __init__(self, spec: Document, wanted: ChangeStream) -> None:
         self.spec = spec
         self.wanted = wanted
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:

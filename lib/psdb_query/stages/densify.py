@@ -24,7 +24,7 @@ from psdb_query.describe import type_name
 from psdb_query.expressions import date_arithmetic
 from psdb_query.expressions.core import split_path
 from psdb_query.sorting import compile_sort
-from psdb_query.stages.model import Modified, Run, Stage, StageContext
+from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.specs import check_strings, read_object
@@ -67,12 +67,12 @@ class DensifyStage(Stage):
         self.reads = frozenset([field, *partition])
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        filler = _Filler(self, self.collation)
+        densifier = _Densifier(self, self.collation)
         out: Batch = []
         async for batch in source:
             for doc in batch:
-                for made in filler.take(doc):
-                    out.append(made)
+                for output_doc in densifier.take(doc):
+                    out.append(output_doc)
                     if len(out) >= 256:
                         await run.ports.checkpoint(len(out))
                         yield out
@@ -81,8 +81,8 @@ class DensifyStage(Stage):
             if out:
                 yield out
                 out = []
-        for made in filler.finish():
-            out.append(made)
+        for output_doc in densifier.finish():
+            out.append(output_doc)
             if len(out) >= 256:
                 await run.ports.checkpoint(len(out))
                 yield out
@@ -90,8 +90,8 @@ class DensifyStage(Stage):
         if out:
             yield out
 
-    def modified(self) -> Modified:
-        return Modified(everything=True)
+    def modified(self) -> ModifiedPaths:
+        return ModifiedPaths(everything=True)
 
     def serialize(self) -> Document:
         return {"$densify": self.spec}
@@ -119,7 +119,7 @@ class _Partition:
         self.latest: Document | None = None
 
 
-class _Filler:
+class _Densifier:
     """The state of one execution."""
 
     def __init__(self, stage: DensifyStage, collation: Any) -> None:

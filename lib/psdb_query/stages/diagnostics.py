@@ -21,14 +21,14 @@ _BOOL: Final = ("bool",)
 Parser = Callable[[Any, StageContext], list[Stage]]
 
 
-def _given(spec: Document, *nullable: str) -> Document:
+def _without_nulls(spec: Document, *nullable: str) -> Document:
     """Drop the `nullable` fields whose value is null, which counts as not specified."""
     return {
         name: value for name, value in spec.items() if value is not None or name not in nullable
     }
 
 
-def _needs_object(name: str, spec: Any, code: int, message: str) -> Document:
+def _require_object(name: str, spec: Any, code: int, message: str) -> Document:
     if type(spec) is not dict:
         raise MongoError(code, message.format(name=name, type=type_name(spec)))
     return spec
@@ -54,7 +54,7 @@ _STORAGE: Final = {
 
 def _parse_coll_stats(spec: Any, context: StageContext) -> list[Stage]:
     message = "{name} must take a nested object but found: {name}: {type}"
-    options = _given(_needs_object("$collStats", spec, 5447000, message), *_COLL_STATS)
+    options = _without_nulls(_require_object("$collStats", spec, 5447000, message), *_COLL_STATS)
     if context.expressions.api_strict and options.keys() - {"count"}:
         raise MongoError(
             Code.API_STRICT_ERROR,
@@ -65,7 +65,7 @@ def _parse_coll_stats(spec: Any, context: StageContext) -> list[Stage]:
         if name == "latencyStats":
             check_object("$collStats.latencyStats", value, {"histograms": _BOOL})
         elif name == "storageStats":
-            options[name] = _given(value, "scale", "freeStorage")
+            options[name] = _without_nulls(value, "scale", "freeStorage")
             # MongoDB accepts unknown fields here.
             known = {field: item for field, item in options[name].items() if field in _STORAGE}
             check_object("$collStats.storageStats", known, _STORAGE)
@@ -85,12 +85,14 @@ def _sessions(name: str) -> Parser:
 
     def parse(spec: Any, context: StageContext) -> list[Stage]:
         message = "{name} options must be specified in an object, but found: {type}"
-        options = _given(_needs_object(name, spec, Code.TYPE_MISMATCH, message), *_SESSIONS)
+        options = _without_nulls(
+            _require_object(name, spec, Code.TYPE_MISMATCH, message), *_SESSIONS
+        )
         check_object(name, options, _SESSIONS)
         users = [user for user in options.get("users", ()) if user is not None]
         for at, user in enumerate(users):
             check_object(name, {f"users.{at}": user}, {f"users.{at}": ("object",)})
-            check_object(f"{name}.users", _given(user, *_USER), _USER, ("db", "user"))
+            check_object(f"{name}.users", _without_nulls(user, *_USER), _USER, ("db", "user"))
         if users and options.get("allUsers"):
             raise MongoError(
                 Code.UNSUPPORTED_FORMAT,
@@ -131,7 +133,7 @@ _CURRENT_OP: Final = dict.fromkeys(
 
 def _parse_current_op(spec: Any, context: StageContext) -> list[Stage]:
     message = "{name} options must be specified in an object, but found: {type}"
-    options = _needs_object("$currentOp", spec, Code.TYPE_MISMATCH, message)
+    options = _require_object("$currentOp", spec, Code.TYPE_MISMATCH, message)
     check_object("$currentOp", options, _CURRENT_OP)
     if options.get("localOps") and options.get("targetAllNodes"):
         raise MongoError(
@@ -144,7 +146,7 @@ def _parse_current_op(spec: Any, context: StageContext) -> list[Stage]:
 
 def _parse_plan_cache_stats(spec: Any, context: StageContext) -> list[Stage]:
     message = "{name} value must be an object. Found: {type}"
-    options = _needs_object("$planCacheStats", spec, Code.FAILED_TO_PARSE, message)
+    options = _require_object("$planCacheStats", spec, Code.FAILED_TO_PARSE, message)
     for name, value in options.items():
         if name != "allHosts":
             raise MongoError(
@@ -159,7 +161,7 @@ def _parse_plan_cache_stats(spec: Any, context: StageContext) -> list[Stage]:
 
 def _parse_query_settings(spec: Any, context: StageContext) -> list[Stage]:
     message = "{name} stage expects a document as argument"
-    options = _needs_object("$querySettings", spec, 7746800, message)
+    options = _require_object("$querySettings", spec, 7746800, message)
     check_object("$querySettings", options, {"showDebugQueryShape": _BOOL})
     return [ServerStage("$querySettings", options, context)]
 

@@ -11,7 +11,7 @@ from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
 from psdb_query.sizes import check_expanded, sizes_of
-from psdb_query.stages.model import REPLACED, Modified, Run, Stage, StageContext, close
+from psdb_query.stages.model import REPLACED, ModifiedPaths, Run, Stage, StageContext, close
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 
@@ -23,7 +23,7 @@ class FacetStage(Stage):
     """Outputs one document with an array of results for each sub-pipeline."""
 
     name = "$facet"
-    closed = True
+    reads_exhaustive = True
 
     def __init__(self, pipelines: dict[str, Pipeline]) -> None:
         self.pipelines = pipelines
@@ -50,18 +50,20 @@ class FacetStage(Stage):
             raise failure
         _check_size(sum(output.size_bytes for output in outputs))
         names = self.pipelines
-        yield [{name: one.documents for name, one in zip(names, outputs, strict=True)}]
+        yield [{name: output.documents for name, output in zip(names, outputs, strict=True)}]
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:
         """Return the stage with its optimized sub-pipelines."""
-        return {"$facet": {name: one.serialize() for name, one in self.pipelines.items()}}
+        return {"$facet": {name: pipeline.serialize() for name, pipeline in self.pipelines.items()}}
 
     def wire(self) -> list[Document]:
         """Return the stage with its original sub-pipelines."""
-        return [{"$facet": {name: list(one.spec) for name, one in self.pipelines.items()}}]
+        return [
+            {"$facet": {name: list(pipeline.spec) for name, pipeline in self.pipelines.items()}}
+        ]
 
 
 _PARTS_COUNTED: Final = 100_000
@@ -122,7 +124,7 @@ class _Tee:
     def __init__(self, source: AsyncIterator[Batch]) -> None:
         self._source = source
         self._branches: list[_Branch] = []
-        self._turn = asyncio.Event()
+        self._changed = asyncio.Event()
         self._reading = False
         self._ended = False
 
@@ -149,8 +151,7 @@ class _Tee:
     async def _advance(self) -> None:
         """Read the next batch if all branches have taken the current one; otherwise wait."""
         if self._reading or any(other.batch is not None for other in self._branches):
-            turn = self._turn
-            await turn.wait()
+            await self._changed.wait()
             return
         self._reading = True
         try:
@@ -166,8 +167,8 @@ class _Tee:
         self._wake()
 
     def _wake(self) -> None:
-        self._turn.set()
-        self._turn = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()
 
 
 class _Branch:

@@ -10,7 +10,7 @@ from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.stages.model import Stage, StageContext
 from psdb_query.stages.set_window_fields import PARSERS as WINDOWS
-from psdb_query.stages.shape import PARSERS as SHAPES
+from psdb_query.stages.shape import PARSERS as PROJECTIONS
 from psdb_query.stages.specs import check_strings, read_object
 
 _METHODS: Final = {"linear": "$linearFill", "locf": "$locf"}
@@ -41,8 +41,8 @@ def parse_spec(spec: Any) -> tuple[Document, Document]:
         )
     windows: Document = {}
     values: Document = {}
-    for field, one in output.items():
-        _parse_output(field, one, windows, values)
+    for field, options in output.items():
+        _parse_output(field, options, windows, values)
     return windows, values
 
 
@@ -58,28 +58,28 @@ def _parse_fill(spec: Any, context: StageContext) -> list[Stage]:
     if windows:
         stages += WINDOWS["$setWindowFields"](window, context)
     if values:
-        stages += SHAPES["$addFields"](values, context)
+        stages += PROJECTIONS["$addFields"](values, context)
     return stages
 
 
-def _parse_output(field: str, one: Any, windows: Document, values: Document) -> None:
-    if type(one) is not dict:
+def _parse_output(field: str, options: Any, windows: Document, values: Document) -> None:
+    if type(options) is not dict:
         raise MongoError(
             6050200, "Each fill output specification must be an object with exactly one field"
         )
-    one = read_object("$fill", one, {"method": ("string",), "value": ()})
-    if "method" in one:
-        if "value" in one:
+    options = read_object("$fill", options, {"method": ("string",), "value": ()})
+    if "method" in options:
+        if "value" in options:
             raise MongoError(
                 6050201,
                 "Each fill output specification must have exactly one of 'method' or 'value' "
                 "fields, not both",
             )
-        if one["method"] not in _METHODS:
+        if options["method"] not in _METHODS:
             raise MongoError(6050202, "Method must be either locf or linear")
-        windows[field] = {_METHODS[one["method"]]: f"${field}"}
-    elif "value" in one:
-        values[field] = {"$ifNull": [f"${field}", one["value"]]}
+        windows[field] = {_METHODS[options["method"]]: f"${field}"}
+    elif "value" in options:
+        values[field] = {"$ifNull": [f"${field}", options["value"]]}
 
 
 def _partition(spec: Document) -> Any:

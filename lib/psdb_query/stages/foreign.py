@@ -10,10 +10,10 @@ from psdb_query.describe import type_name
 from psdb_query.stages.specs import read_object
 
 _FROM: Final = {"coll": ("string",), "db": ("string",)}
-_ELSEWHERE: Final = (("config", "collections"), ("local", "oplog.rs"))
+_CROSS_DATABASE_SOURCES: Final = (("config", "collections"), ("local", "oplog.rs"))
 
 
-def failed(message: str) -> MongoError:
+def parse_error(message: str) -> MongoError:
     """Return a FailedToParse (9) error."""
     return MongoError(Code.FAILED_TO_PARSE, message)
 
@@ -24,17 +24,17 @@ def parse_from(value: Any, database: str, stage: str = "$lookup") -> tuple[str, 
         check_source(database, value, stage)
         return database, value
     if value is MISSING:
-        raise failed(f"missing 'from' option to {stage} stage specification")
+        raise parse_error(f"missing 'from' option to {stage} stage specification")
     if type(value) is not dict:
-        raise failed(f"{stage} 'from' field must be a string, but found {type_name(value)}")
+        raise parse_error(f"{stage} 'from' field must be a string, but found {type_name(value)}")
     given = read_object("from", value, _FROM)
     other, collection = given.get("db", ""), given.get("coll", "")
     if stage == "$lookup" and (
-        (other, collection) in _ELSEWHERE
+        (other, collection) in _CROSS_DATABASE_SOURCES
         or (other == "config" and collection.startswith("cache.chunks."))
     ):
         return other, collection
-    raise failed(
+    raise parse_error(
         f"{stage} with syntax {{from: {{db:<>, coll:<>}},..}} is not supported for db: "
         f"{other} and coll: {collection}"
     )
@@ -55,14 +55,14 @@ def check_source(database: str, collection: str, stage: str) -> None:
         raise MongoError(Code.INVALID_NAMESPACE, message)
 
 
-def check_own_source(stage: str, spec: Document) -> None:
+def check_documents_source(stage: str, spec: Document) -> None:
     """Check that a stage without a collection has a sub-pipeline that starts with `$documents`."""
     pipeline = spec.get("pipeline")
     if pipeline is None:
-        raise failed("must specify 'pipeline' when 'from' is empty")
+        raise parse_error("must specify 'pipeline' when 'from' is empty")
     first = pipeline[0] if type(pipeline) is list and pipeline else {}
     if type(first) is not dict or "$documents" not in first:
-        raise failed(
+        raise parse_error(
             f"{stage} stage without explicit collection must have a pipeline with $documents as "
             "first stage"
             if stage == "$unionWith"

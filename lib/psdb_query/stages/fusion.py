@@ -17,17 +17,17 @@ from psdb_query import numeric
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import check_field_name
 from psdb_query.stages.model import Stage, StageContext
-from psdb_query.stages.score import NORMALIZATIONS, chosen, unwrapped
+from psdb_query.stages.score import NORMALIZATIONS, compile_and_unwrap, parse_enum
 from psdb_query.stages.specs import read_object
 
 _RANK_CONSTANT: Final = 60
-_SELECTING: Final = frozenset({"$geoNear", "$limit", "$match", "$sample", "$skip", "$sort"})
+_SELECTION_STAGES: Final = frozenset({"$geoNear", "$limit", "$match", "$sample", "$skip", "$sort"})
 _FIELDS: Final = {"combination": ("object",), "input": ("object",), "scoreDetails": ("bool",)}
 _METHODS: Final = {"avg": "average", "expression": "custom expression"}
-_OWN_DETAILS: Final = {"$ifNull": [{"$meta": "scoreDetails"}, []]}
+_INPUT_DETAILS: Final = {"$ifNull": [{"$meta": "scoreDetails"}, []]}
 
 
-class Kind(Struct, frozen=True):
+class FusionKind(Struct, frozen=True):
     """The properties that distinguish the two fusion stages.
 
     Attributes:
@@ -39,20 +39,22 @@ class Kind(Struct, frozen=True):
     """
 
     name: str
-    needs: frozenset[str]
-    empty: int
-    nested: int
-    changing: int
-    unordered: int
+    ranking_stages: frozenset[str]
+    empty_code: int
+    nested_code: int
+    modifying_code: int
+    unranked_code: int
 
 
-_RANKS: Final = Kind(
+_RANKS: Final = FusionKind(
     "$rankFusion", frozenset({"$geoNear", "$sort"}), 9834300, 10473002, 9191103, 9191100
 )
-_SCORES: Final = Kind("$scoreFusion", frozenset({"$score"}), 9402503, 10473003, 9402502, 9402500)
+_SCORES: Final = FusionKind(
+    "$scoreFusion", frozenset({"$score"}), 9402503, 10473003, 9402502, 9402500
+)
 
 
-def _read(kind: Kind, spec: Any, context: StageContext) -> Document:
+def _read(kind: FusionKind, spec: Any, context: StageContext) -> Document:
     if type(spec) is not dict:
         raise MongoError(
             Code.FAILED_TO_PARSE,
@@ -63,30 +65,33 @@ def _read(kind: Kind, spec: Any, context: StageContext) -> Document:
     return read_object(kind.name, spec, _FIELDS, ("input",))
 
 
-def _check_search(kind: Kind, search: Any) -> None:
+def _check_search(kind: FusionKind, search: Any) -> None:
     if type(search) is not list or not all(type(stage) is dict for stage in search):
         raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")
     if not search:
-        raise MongoError(kind.empty, f"{kind.name} input pipeline cannot be empty.")
+        raise MongoError(kind.empty_code, f"{kind.name} input pipeline cannot be empty.")
     stages = [pair for stage in search for pair in stage.items()]
     for name, spec in stages:
         if name in PARSERS:
-            raise MongoError(kind.nested, f"{kind.name} input pipeline has a nested {name}.")
+            raise MongoError(kind.nested_code, f"{kind.name} input pipeline has a nested {name}.")
         if name == "$score" and kind is _RANKS:
             raise MongoError(10614800, f"{kind.name} input pipelines must not contain {name}.")
         options = set(spec) if name == "$geoNear" and type(spec) is dict else set()
-        if name not in _SELECTING | kind.needs or options & {"distanceField", "includeLocs"}:
+        if name not in _SELECTION_STAGES | kind.ranking_stages or options & {
+            "distanceField",
+            "includeLocs",
+        }:
             raise MongoError(
-                kind.changing,
+                kind.modifying_code,
                 f"{name} is not a selection stage because it modifies or transforms the input "
                 "documents. Only stages that retrieve, limit, or order documents are allowed.",
             )
-    if kind.needs.isdisjoint(name for name, _ in stages):
-        needed = " or ".join(sorted(kind.needs))
-        raise MongoError(kind.unordered, f"All subpipelines to {kind.name} must have {needed}.")
+    if kind.ranking_stages.isdisjoint(name for name, _ in stages):
+        needed = " or ".join(sorted(kind.ranking_stages))
+        raise MongoError(kind.unranked_code, f"All subpipelines to {kind.name} must have {needed}.")
 
 
-def _weights(kind: Kind, searches: Document, given: Document) -> dict[str, float]:
+def _weights(kind: FusionKind, searches: Document, given: Document) -> dict[str, float]:
     """Validate the input pipelines and return their weights, sorted by name."""
     if not searches:
         raise MongoError(
@@ -109,7 +114,7 @@ def _weights(kind: Kind, searches: Document, given: Document) -> dict[str, float
     return {name: numeric.to_double(given.get(name, 1)) for name in sorted(searches)}
 
 
-class Part(Struct, frozen=True):
+class InputPipeline(Struct, frozen=True):
     """One input pipeline and its contribution to the combined score.
 
     Attributes:
@@ -125,37 +130,45 @@ class Part(Struct, frozen=True):
     absent: Document
 
 
-def _fused(
-    parts: list[Part], score: Any, details: Document | None, context: StageContext
+def _expand(
+    inputs: list[InputPipeline], score: Any, details: Document | None, context: StageContext
 ) -> list[Stage]:
     """Build the expansion. `score` is an expression over `scores`, an array with one per input."""
     stages: list[Document] = [{"$match": {"_id": {"$in": []}}}]
     group: Document = {"_id": "$doc._id", "doc": {"$first": "$doc"}}
-    scores, told = [], []
-    for number, part in enumerate(parts):
+    scores, input_details = [], []
+    for number, source in enumerate(inputs):
         name = f"part{number}"
-        wrapper = {"doc": "$doc", name: {"score": part.score, "details": details and part.details}}
-        pipeline = [*part.stages, {"$replaceWith": wrapper}]
+        wrapper = {
+            "doc": "$doc",
+            name: {"score": source.score, "details": details and source.details},
+        }
+        pipeline = [*source.stages, {"$replaceWith": wrapper}]
         stages.append({"$unionWith": {"coll": context.collection, "pipeline": pipeline}})
         group[name] = {"$max": f"${name}"}
         scores.append({"$ifNull": [f"${name}.score", 0]})
-        told.append({"$ifNull": [f"${name}.details", part.absent]})
-    return unwrapped(
+        input_details.append({"$ifNull": [f"${name}.details", source.absent]})
+    return compile_and_unwrap(
         [
             *stages,
             {"$group": group},
             {"$set": {"scores": scores}},
-            {"$set": {"score": score, "details": details and {**details, "details": told}}},
+            {
+                "$set": {
+                    "score": score,
+                    "details": details and {**details, "details": input_details},
+                }
+            },
             {"$sort": {"score": -1, "_id": 1}},
         ],
         context,
     )
 
 
-def _ranked(name: str, search: list[Document], weight: float) -> Part:
+def _rank_input(name: str, search: list[Document], weight: float) -> InputPipeline:
     # Sorts are stable, so sorting by a constant preserves the order of the documents.
     number = {"sortBy": {"same": 1}, "output": {"rank": {"$documentNumber": {}}}}
-    return Part(
+    return InputPipeline(
         [*search, {"$replaceWith": {"doc": "$$ROOT", "same": 0}}, {"$setWindowFields": number}],
         {"$multiply": [{"$divide": [1, {"$add": ["$rank", _RANK_CONSTANT]}]}, weight]},
         {"inputPipelineName": name, "rank": "$rank", "weight": weight, "details": []},
@@ -175,25 +188,27 @@ def _parse_rank_fusion(spec: Any, context: StageContext) -> list[Stage]:
         ("weights",),
     )
     weights = _weights(_RANKS, searches, combination["weights"])
-    parts = [_ranked(name, searches[name], weight) for name, weight in weights.items()]
+    inputs = [_rank_input(name, searches[name], weight) for name, weight in weights.items()]
     details = {"description": f"the sum of weight / ({_RANK_CONSTANT} + rank) of each pipeline"}
-    return _fused(
-        parts, {"$sum": "$scores"}, details if spec.get("scoreDetails") else None, context
+    return _expand(
+        inputs, {"$sum": "$scores"}, details if spec.get("scoreDetails") else None, context
     )
 
 
-def _scored(name: str, search: list[Document], weight: float, normalize: Document) -> Part:
-    wrapper = {"doc": "$$ROOT", "raw": {"$meta": "score"}, "details": _OWN_DETAILS}
+def _score_input(
+    name: str, search: list[Document], weight: float, normalize: Document
+) -> InputPipeline:
+    wrapper = {"doc": "$$ROOT", "raw": {"$meta": "score"}, "details": _INPUT_DETAILS}
     score = {"$multiply": ["$score", weight]}
     absent = {"inputPipelineName": name, "inputPipelineRawScore": 0, "weight": weight, "value": 0}
     details = {**absent, "inputPipelineRawScore": "$raw", "value": score, "details": "$details"}
-    return Part([*search, {"$replaceWith": wrapper}, normalize], score, details, absent)
+    return InputPipeline([*search, {"$replaceWith": wrapper}, normalize], score, details, absent)
 
 
 def _combination(spec: Document, names: list[str]) -> tuple[Any, Document]:
     """Return the expression for the combined score and its description for the score details."""
     method = spec.get("method", "avg")
-    told = {"method": chosen(_METHODS, method, "$scoreFusion.combination.method")}
+    description = {"method": parse_enum(_METHODS, method, "$scoreFusion.combination.method")}
     if (method == "expression") != ("expression" in spec):
         raise MongoError(
             10017300,
@@ -201,14 +216,14 @@ def _combination(spec: Document, names: list[str]) -> tuple[Any, Document]:
             '"expression"',
         )
     if method == "avg":
-        return {"$avg": "$scores"}, told
+        return {"$avg": "$scores"}, description
     if "weights" in spec:
         raise MongoError(
             10017301, "both combination.expression and combination.weights cannot be specified"
         )
     scores = {name: {"$arrayElemAt": ["$scores", at]} for at, name in enumerate(names)}
-    told["expression"] = text_of({"string": spec["expression"]})
-    return {"$let": {"vars": scores, "in": spec["expression"]}}, told
+    description["expression"] = text_of({"string": spec["expression"]})
+    return {"$let": {"vars": scores, "in": spec["expression"]}}, description
 
 
 def _parse_score_fusion(spec: Any, context: StageContext) -> list[Stage]:
@@ -225,16 +240,18 @@ def _parse_score_fusion(spec: Any, context: StageContext) -> list[Stage]:
         {"expression": (), "method": ("string",), "weights": ("object",)},
     )
     searches, normalization = given["pipelines"], given["normalization"]
-    normalize = chosen(NORMALIZATIONS, normalization, "$scoreFusion.input.normalization")
+    normalize = parse_enum(NORMALIZATIONS, normalization, "$scoreFusion.input.normalization")
     weights = _weights(_SCORES, searches, combination.get("weights", {}))
-    parts = [_scored(name, searches[name], weight, normalize) for name, weight in weights.items()]
-    score, told = _combination(combination, list(weights))
+    inputs = [
+        _score_input(name, searches[name], weight, normalize) for name, weight in weights.items()
+    ]
+    score, description = _combination(combination, list(weights))
     details = {
         "description": "the scores of the pipelines, combined",
         "normalization": normalization,
-        "combination": told,
+        "combination": description,
     }
-    return _fused(parts, score, details if spec.get("scoreDetails") else None, context)
+    return _expand(inputs, score, details if spec.get("scoreDetails") else None, context)
 
 
 PARSERS: Final = {"$rankFusion": _parse_rank_fusion, "$scoreFusion": _parse_score_fusion}

@@ -19,9 +19,16 @@ from psdb_query.numeric import is_number, to_double
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.match import MatchStage, match_stage
 from psdb_query.stages.meta import MetaBatch
-from psdb_query.stages.model import EVERYTHING, Modified, Run, Stage, StageContext, written
+from psdb_query.stages.model import (
+    EVERYTHING,
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+    modified_by_setting,
+)
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.shape import PARSERS as SHAPES
+from psdb_query.stages.shape import PARSERS as PROJECTIONS
 from psdb_query.stages.spilling import ExternalSort, Record
 from psdb_query.stages.unwind import set_at
 
@@ -30,7 +37,7 @@ _OPTIONS: Final = (
     "distanceField", "distanceMultiplier", "includeLocs", "key", "maxDistance", "minDistance",
     "near", "query", "spherical", "uniqueDocs",
 )  # fmt: skip
-_GONE: Final = {
+_REMOVED_OPTIONS: Final = {
     "collation": (
         40227,
         (
@@ -47,7 +54,7 @@ _GONE: Final = {
 }
 _LIMITS: Final = {"maxDistance": 7555702, "minDistance": 7555701}
 """The distance limits, each with the error code for a value that is not constant."""
-_NAMES: Final = {
+_FIELD_NAME_OPTIONS: Final = {
     "distanceField": (16606, "$geoNear requires a 'distanceField' option as a String"),
     "includeLocs": (16607, "$geoNear requires that 'includeLocs' option is a String"),
 }
@@ -78,12 +85,14 @@ class GeoNearStage(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         if run.nearest_first is not None:
-            async for batch in self._measured(source, run, _Measure(*run.nearest_first)):
+            async for batch in self._add_distances(
+                source, run, _DistanceRecorder(*run.nearest_first)
+            ):
                 yield batch
             return
         database, collection = self.context.database, self.context.collection or ""
         key = run.ports.geo_key(database, collection, self.key)
-        measure = _Measure(key, self.point(run.env))
+        measure = _DistanceRecorder(key, self.point(run.env))
         found = ExternalSort("$geoNear", run)
         try:
             async for batch in source:
@@ -96,8 +105,8 @@ class GeoNearStage(Stage):
         finally:
             await found.close()
 
-    async def _measured(
-        self, source: AsyncIterator[Batch], run: Run, measure: _Measure
+    async def _add_distances(
+        self, source: AsyncIterator[Batch], run: Run, measure: _DistanceRecorder
     ) -> AsyncIterator[Batch]:
         """Add distances to documents that the source has already filtered and sorted."""
         async for batch in source:
@@ -148,14 +157,14 @@ class GeoNearStage(Stage):
             result.meta.append({"geoNearDistance": distance, "geoNearPoint": record["location"]})
         return result
 
-    def modified(self) -> Modified:
-        return written(self.spec["distanceField"], self.spec.get("includeLocs"))
+    def modified(self) -> ModifiedPaths:
+        return modified_by_setting(self.spec["distanceField"], self.spec.get("includeLocs"))
 
     def serialize(self) -> Document:
         return {"$geoNear": self.spec}
 
 
-class _Measure:
+class _DistanceRecorder:
     """Builds a document's sort record from its nearest geometry; None if none is in range."""
 
     def __init__(self, key: str, near: NearPoint) -> None:
@@ -182,13 +191,13 @@ def _parse_geo_near(spec: Any, context: StageContext) -> list[Stage]:
     if "distanceField" not in spec:
         # The router needs a distance field to merge the shards' results.
         stage = GeoNearStage({**spec, "distanceField": _DISTANCE}, near, context)
-        return [stage, *SHAPES["$unset"](_DISTANCE, context)]
+        return [stage, *PROJECTIONS["$unset"](_DISTANCE, context)]
     return [GeoNearStage(spec, near, context)]
 
 
 def _check_option(name: str, value: Any) -> None:
-    if name in _GONE:
-        code, message = _GONE[name]
+    if name in _REMOVED_OPTIONS:
+        code, message = _REMOVED_OPTIONS[name]
         raise MongoError(code, message)
     if name not in _OPTIONS:
         raise MongoError(Code.BAD_VALUE, f"Unknown argument to $geoNear: {name}")
@@ -205,8 +214,8 @@ def _check_option(name: str, value: Any) -> None:
             raise MongoError(Code.TYPE_MISMATCH, "query must be an object")
     elif name == "key":
         _check_key(value)
-    elif name in _NAMES and type(value) is not str:
-        code, message = _NAMES[name]
+    elif name in _FIELD_NAME_OPTIONS and type(value) is not str:
+        code, message = _FIELD_NAME_OPTIONS[name]
         raise MongoError(code, message)
 
 

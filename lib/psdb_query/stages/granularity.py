@@ -62,7 +62,7 @@ class Rounder:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self._series = [int(one) for one in _SERIES.get(name, "").split()]
+        self._series = [int(number) for number in _SERIES.get(name, "").split()]
 
     def up(self, value: Any) -> Any:
         """Return the smallest number of the series that is greater than `value`."""

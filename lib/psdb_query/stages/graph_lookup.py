@@ -17,15 +17,22 @@ from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.numeric import as_integer, clamp_to_long, fits_long, is_number
 from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.foreign import parse_from
-from psdb_query.stages.joins import HashTable
+from psdb_query.stages.hash_join import HashTable
 from psdb_query.stages.match import make_match
 from psdb_query.stages.meta import MetaBatch, envs
-from psdb_query.stages.model import Modified, Run, Stage, StageContext, close, written
+from psdb_query.stages.model import (
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+    close,
+    modified_by_setting,
+)
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.unwind import set_at
 
 _REQUIRED: Final = ("as", "connectFromField", "connectToField", "from")
-_MEMORY: Final = "$graphLookup reached maximum memory consumption"
+_MEMORY_LIMIT_MESSAGE: Final = "$graphLookup reached maximum memory consumption"
 
 
 class GraphLookupStage(Stage):
@@ -72,8 +79,8 @@ class GraphLookupStage(Stage):
                 result.append(set_at(doc, self.as_parts, await graph.search(doc, env)))
             yield MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
 
-    def modified(self) -> Modified:
-        return written(self.spec["as"])
+    def modified(self) -> ModifiedPaths:
+        return modified_by_setting(self.spec["as"])
 
     def serialize(self) -> Document:
         return {"$graphLookup": self.spec}
@@ -87,7 +94,7 @@ class _Graph:
         self.run = run
         self.collation = stage.context.expressions.collation
         self.foreign = run.ports.foreign(stage.database, stage.collection)
-        self.known: dict[Any, Batch] = {}
+        self.cache: dict[Any, Batch] = {}
         self.table: HashTable | None = None
         self.indexed = True
 
@@ -100,20 +107,20 @@ class _Graph:
         visited: dict[Any, Document] = {}
         depth, size = 0, 0
         while frontier:
-            following: dict[Any, Any] = {}
-            for found in await self._neighbours(frontier):
+            next_frontier: dict[Any, Any] = {}
+            for found in await self._neighbors(frontier):
                 key = key_of(found["_id"]) if "_id" in found else id(found)
                 if key in visited:
                     continue
                 size += size_of(found)
                 if size > self.run.memory_bytes:
-                    raise MongoError(40099, _MEMORY)
+                    raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)
                 visited[key] = self._with_depth(found, depth)
-                following.update(self._keyed(self._connections(found)))
+                next_frontier.update(self._keyed(self._connections(found)))
             if stage.max_depth is not None and depth >= stage.max_depth:
                 break
             depth += 1
-            frontier = following
+            frontier = next_frontier
         return list(visited.values())
 
     def _with_depth(self, doc: Document, depth: int) -> Document:
@@ -132,16 +139,16 @@ class _Graph:
     def _keyed(self, values: Any) -> dict[Any, Any]:
         return {key_of(value, self.collation): value for value in values}
 
-    async def _neighbours(self, frontier: dict[Any, Any]) -> Batch:
+    async def _neighbors(self, frontier: dict[Any, Any]) -> Batch:
         if self.indexed:
-            missing = {key: value for key, value in frontier.items() if key not in self.known}
+            missing = {key: value for key, value in frontier.items() if key not in self.cache}
             found = await self._fetch(list(missing.values())) if missing else []
             if found is not None:
                 table = HashTable(self.stage.connect_to, self.collation)
                 table.add(found)
                 for key in missing:
-                    self.known[key] = table.find([key])
-                return [doc for key in frontier for doc in self.known[key]]
+                    self.cache[key] = table.find([key])
+                return [doc for key in frontier for doc in self.cache[key]]
             self.indexed = False
         if self.table is None:
             self.table = await self._build()
@@ -164,7 +171,7 @@ class _Graph:
                 table.add(batch)
                 size += sizes_of(batch)
                 if size > self.run.memory_bytes:
-                    raise MongoError(40099, _MEMORY)
+                    raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)
         finally:
             await close(source)
         return table

@@ -32,12 +32,19 @@ from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.meta import MetaBatch, envs
-from psdb_query.stages.model import BATCH_DOCUMENTS, REPLACED, Modified, Run, Stage, StageContext
+from psdb_query.stages.model import (
+    BATCH_DOCUMENTS,
+    REPLACED,
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+)
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.spilling import Record, Runs
+from psdb_query.stages.spilling import Record, SortedRuns
 
 _SLOT_BYTES: Final = 200
-_GATHERED: Final = 256
+_COALESCED_DOCUMENTS: Final = 256
 _INCLUSIONS: Final = (Decimal128, Int64, bool, float, int)
 
 
@@ -116,9 +123,9 @@ class GroupStage(Stage):
     """
 
     name = "$group"
-    closed = True
-    translate: Callable[[MongoError], MongoError] | None = None
-    hand_over: Callable[[Batch], Batch] | None = None
+    reads_exhaustive = True
+    translate_error: Callable[[MongoError], MongoError] | None = None
+    convert_output: Callable[[Batch], Batch] | None = None
 
     def __init__(
         self,
@@ -139,7 +146,7 @@ class GroupStage(Stage):
             paths |= accumulator.reads
         self.reads = frozenset(("",)) if merging else frozenset(paths)
 
-    def halves(self) -> tuple[GroupStage, GroupStage]:
+    def split_for_shards(self) -> tuple[GroupStage, GroupStage]:
         """Return the shard stage and the merging stage."""
         return (
             GroupStage(self.key, self.accumulators, partial=True, collation=self.collation),
@@ -147,35 +154,35 @@ class GroupStage(Stage):
         )
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        groups = _Groups(self, run)
+        groups = _GroupTable(self, run)
         try:
-            async for batch in gathered(source, run):
+            async for batch in coalesce_batches(source, run):
                 await self._take(groups, batch)
                 if groups.is_full():
                     await groups.spill()
             async for result in groups.results():
-                yield result if self.hand_over is None else self.hand_over(result)
+                yield result if self.convert_output is None else self.convert_output(result)
         finally:
             await groups.runs.close()
 
-    async def _take(self, groups: _Groups, batch: Batch) -> None:
+    async def _take(self, groups: _GroupTable, batch: Batch) -> None:
         try:
             await groups.take(batch)
         except MongoError as error:
-            if self.translate is None:
+            if self.translate_error is None:
                 raise
-            raise self.translate(error) from error
+            raise self.translate_error(error) from error
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         """Report every field as replaced, and simple group keys as renamed to `_id`."""
         if self.key.path is not None and "." not in self.key.path:
-            return Modified(everything=True, renames={"_id": self.key.path})
+            return ModifiedPaths(everything=True, renames={"_id": self.key.path})
         renames = {
             f"_id.{name}": expr.path
             for name, expr in self.key.fields.items()
             if expr.path is not None and "." not in expr.path
         }
-        return Modified(everything=True, renames=renames) if renames else REPLACED
+        return ModifiedPaths(everything=True, renames=renames) if renames else REPLACED
 
     def serialize(self) -> Document:
         spec: Document = {"_id": self.key.spec}
@@ -188,32 +195,32 @@ class GroupStage(Stage):
         return {"$group": spec}
 
 
-async def gathered(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
     """Combine small batches, for which the per-batch overhead of grouping would dominate."""
-    held: Batch = []
+    pending: Batch = []
     async for batch in source:
         await run.ports.checkpoint(len(batch))
-        if type(batch) is MetaBatch or (not held and len(batch) >= _GATHERED):
-            if held:
-                yield held
-                held = []
+        if type(batch) is MetaBatch or (not pending and len(batch) >= _COALESCED_DOCUMENTS):
+            if pending:
+                yield pending
+                pending = []
             yield batch
             continue
-        held = held + batch
-        if len(held) >= _GATHERED:
-            yield held
-            held = []
-    if held:
-        yield held
+        pending = pending + batch
+        if len(pending) >= _COALESCED_DOCUMENTS:
+            yield pending
+            pending = []
+    if pending:
+        yield pending
 
 
-class _Groups:
+class _GroupTable:
     """The hash table and accumulator states of one execution."""
 
     def __init__(self, stage: GroupStage, run: Run) -> None:
         self.stage = stage
         self.run = run
-        self.runs = Runs(run)
+        self.runs = SortedRuns(run)
         self._since_check = 0
         self._reset()
 
@@ -232,7 +239,7 @@ class _Groups:
         else:
             self.add(batch)
 
-    async def give(self, slots: range) -> Batch:
+    async def finish_slots(self, slots: range) -> Batch:
         """Return the results of a range of slots, off the event loop if JavaScript may run."""
         if self.run.scripted:
             return await self.run.ports.apply(partial(self._finish, slots))
@@ -259,13 +266,13 @@ class _Groups:
             parts = key.columns(batch, env)
             slots = list(map(self.slots.__getitem__, key.keys(parts)))
             if len(self.slots) > len(self.ids):
-                self._open([key.id_at(parts, at) for at in self._newcomers(slots)])
+                self._open([key.id_at(parts, at) for at in self._first_positions(slots)])
         if len(self.columns) > 1:
             env = {**env, COLUMNS: (batch, {})}
         for column in self.columns:
             column.take(slots, batch, env)
 
-    def _newcomers(self, slots: Sequence[int]) -> Iterable[int]:
+    def _first_positions(self, slots: Sequence[int]) -> Iterable[int]:
         """Yield the position at which each new slot first occurs. New slots occur in order."""
         following, end = len(self.ids), len(self.slots)
         for at, slot in enumerate(slots):
@@ -285,7 +292,7 @@ class _Groups:
         ids = [doc["_id"] for doc in batch]
         slots = list(map(self.slots.__getitem__, keys_of(ids, self.stage.collation)))
         if len(self.slots) > len(self.ids):
-            self._open([ids[at] for at in self._newcomers(slots)])
+            self._open([ids[at] for at in self._first_positions(slots)])
         for field, column in zip(self.stage.accumulators, self.columns, strict=True):
             for slot, doc in zip(slots, batch, strict=True):
                 column.merge(slot, doc[field])
@@ -322,7 +329,9 @@ class _Groups:
         if not self.runs:
             for start in range(0, len(self.ids), BATCH_DOCUMENTS):
                 await self.run.ports.checkpoint(1)
-                yield await self.give(range(start, min(start + BATCH_DOCUMENTS, len(self.ids))))
+                yield await self.finish_slots(
+                    range(start, min(start + BATCH_DOCUMENTS, len(self.ids)))
+                )
             return
         if self.ids:
             await self.spill()
@@ -331,20 +340,20 @@ class _Groups:
             for key, record in records:
                 if key != last:
                     if len(self.ids) >= BATCH_DOCUMENTS:
-                        yield await self.give(range(len(self.ids)))
+                        yield await self.finish_slots(range(len(self.ids)))
                         self._reset()
                     self._open([record["_id"]])
                     last = key
                 for column, state in zip(self.columns, record["s"], strict=True):
                     column.merge(len(self.ids) - 1, state)
         if self.ids:
-            yield await self.give(range(len(self.ids)))
+            yield await self.finish_slots(range(len(self.ids)))
 
     def _finish(self, slots: range) -> Batch:
         finish: list[Callable[[int], Any]] = [
             column.partial if self.stage.partial else column.finish for column in self.columns
         ]
-        results = [list(map(one, slots)) for one in finish]
+        results = [list(map(finish_slot, slots)) for finish_slot in finish]
         names = ("_id", *self.stage.accumulators)
         ids = self.ids[slots.start : slots.stop]
         return [dict(zip(names, values, strict=True)) for values in zip(ids, *results, strict=True)]
@@ -392,10 +401,10 @@ def _parse_count(spec: Any, context: StageContext) -> list[Stage]:
         raise MongoError(40160, "the count field cannot contain '.'")
     if spec == "_id":
         raise MongoError(9039800, "the count field cannot be '_id'")
-    from psdb_query.stages.shape import PARSERS as SHAPES
+    from psdb_query.stages.shape import PARSERS as PROJECTIONS
 
     group = make_group({"_id": None, spec: {"$sum": 1}}, context)
-    return [group, *SHAPES["$project"]({spec: True, "_id": False}, context)]
+    return [group, *PROJECTIONS["$project"]({spec: True, "_id": False}, context)]
 
 
 def _parse_sort_by_count(spec: Any, context: StageContext) -> list[Stage]:

@@ -12,16 +12,23 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
-from psdb_query.stages.foreign import check_own_source, failed, parse_from
+from psdb_query.stages.foreign import check_documents_source, parse_error, parse_from
 from psdb_query.stages.lookup_plans import Join, plan_join
 from psdb_query.stages.meta import MetaBatch, envs
-from psdb_query.stages.model import BATCH_DOCUMENTS, Modified, Run, Stage, StageContext, written
+from psdb_query.stages.model import (
+    BATCH_DOCUMENTS,
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+    modified_by_setting,
+)
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.specs import read_object
 from psdb_query.stages.unwind import UnwindStage, remove_at, set_at
 
-_AT_ONCE_MAX: Final = 4 * BATCH_DOCUMENTS
+_BULK_UNWIND_MAX: Final = 4 * BATCH_DOCUMENTS
 _FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "as": ("string",),
     "foreignField": ("string",),
@@ -93,8 +100,8 @@ class LookupStage(Stage):
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
         """The foreign collection and the collections that the sub-pipeline reads."""
-        own = ((self.database, self.collection),) if self.collection else ()
-        return own if self.pipeline is None else own + self.pipeline.foreign
+        direct = ((self.database, self.collection),) if self.collection else ()
+        return direct if self.pipeline is None else direct + self.pipeline.foreign
 
     @property
     def one_to_one(self) -> bool:
@@ -106,18 +113,18 @@ class LookupStage(Stage):
             await run.ports.checkpoint(len(batch))
             matches = await join.matches(batch, list(envs(batch, run.env)))
             if self.unwind is not None:
-                simple = self._unwound_simply(batch, matches, self.unwind)
+                simple = self._unwind_in_bulk(batch, matches, self.unwind)
                 if simple is not None:
                     yield simple
                     continue
-            batch = self._narrowed(batch)
+            batch = self._prune_fields(batch)
             if self.unwind is None:
                 yield self._arrays(batch, matches)
             else:
                 for part in self._unwound(batch, matches, self.unwind):
                     yield part
 
-    def _narrowed(self, batch: Batch) -> Batch:
+    def _prune_fields(self, batch: Batch) -> Batch:
         """Drop the fields that later stages do not read."""
         needed = self.needed
         if needed is None or needed == self._as_parts:
@@ -127,20 +134,20 @@ class LookupStage(Stage):
 
     async def _blocks(self, source: AsyncIterator[Batch], join: Join) -> AsyncIterator[Batch]:
         """Combine batches for a join that scans the foreign collection once per batch."""
-        held: Batch = []
+        pending: Batch = []
         async for batch in source:
             if join.block_documents <= len(batch) or type(batch) is MetaBatch:
-                if held:
-                    yield held
-                    held = []
+                if pending:
+                    yield pending
+                    pending = []
                 yield batch
                 continue
-            held = held + batch if held else batch
-            if len(held) >= join.block_documents:
-                yield held
-                held = []
-        if held:
-            yield held
+            pending = pending + batch if pending else batch
+            if len(pending) >= join.block_documents:
+                yield pending
+                pending = []
+        if pending:
+            yield pending
 
     def _arrays(self, batch: Batch, matches: list[Batch]) -> Batch:
         parts = self._as_parts
@@ -154,40 +161,40 @@ class LookupStage(Stage):
 
     def _unwound(self, batch: Batch, matches: list[Batch], unwind: UnwindStage) -> list[Batch]:
         parts: list[Batch] = []
-        made = MetaBatch() if type(batch) is MetaBatch else []
+        output = MetaBatch() if type(batch) is MetaBatch else []
         metas = batch.meta if type(batch) is MetaBatch else None
         for at, (doc, found) in enumerate(zip(batch, matches, strict=True)):
-            made += self._unwind_one(doc, found, unwind)
-            if type(made) is MetaBatch and metas is not None:
-                made.meta += [metas[at]] * (len(made) - len(made.meta))
-            if len(made) >= BATCH_DOCUMENTS:
-                parts.append(made)
-                made = MetaBatch() if metas is not None else []
-        if made:
-            parts.append(made)
+            output += self._unwind_one(doc, found, unwind)
+            if type(output) is MetaBatch and metas is not None:
+                output.meta += [metas[at]] * (len(output) - len(output.meta))
+            if len(output) >= BATCH_DOCUMENTS:
+                parts.append(output)
+                output = MetaBatch() if metas is not None else []
+        if output:
+            parts.append(output)
         return parts
 
-    def _unwound_simply(
+    def _unwind_in_bulk(
         self, batch: Batch, matches: list[Batch], unwind: UnwindStage
     ) -> Batch | None:
         """Fast path that unwinds a whole batch at once. Return None if it does not apply."""
         if type(batch) is MetaBatch or len(self._as_parts) > 1 or unwind.index is not None:
             return None
-        if not 0 < sum(map(len, matches)) <= _AT_ONCE_MAX:
+        if not 0 < sum(map(len, matches)) <= _BULK_UNWIND_MAX:
             return None
         if unwind.preserve and not all(matches):
             return None
         (name,) = self._as_parts
         pairs = zip(batch, matches, strict=True)
-        others = [one for one in self.needed or () if one != name]
+        others = [field for field in self.needed or () if field != name]
         if self.needed is None:
-            return [{**doc, name: one} for doc, found in pairs for one in found]
+            return [{**doc, name: match} for doc, found in pairs for match in found]
         if not others:
-            return [{name: one} for found in matches for one in found]
+            return [{name: match} for found in matches for match in found]
         if len(others) == 1:
             (other,) = others
             try:
-                return [{other: doc[other], name: one} for doc, found in pairs for one in found]
+                return [{other: doc[other], name: match} for doc, found in pairs for match in found]
             except KeyError:
                 return None
         return None
@@ -196,15 +203,17 @@ class LookupStage(Stage):
         parts = self._as_parts
         if found and len(parts) == 1 and unwind.index is None:
             name = parts[0]
-            return [{**doc, name: one} for one in found]
+            return [{**doc, name: match} for match in found]
         if found:
-            return [unwind.with_index(set_at(doc, parts, one), at) for at, one in enumerate(found)]
+            return [
+                unwind.with_index(set_at(doc, parts, match), at) for at, match in enumerate(found)
+            ]
         if not unwind.preserve:
             return []
         return [unwind.with_index(remove_at(set_at(doc, parts, None), parts), None)]
 
-    def modified(self) -> Modified:
-        return written(self.as_path, None if self.unwind is None else self.unwind.index)
+    def modified(self) -> ModifiedPaths:
+        return modified_by_setting(self.as_path, None if self.unwind is None else self.unwind.index)
 
     def serialize(self) -> Document:
         """Return the stage, with an absorbed `$unwind` as `unwinding`."""
@@ -231,14 +240,14 @@ class LookupStage(Stage):
 
 def _parse_lookup(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is not dict:
-        raise failed("the $lookup specification must be an Object")
+        raise parse_error("the $lookup specification must be an Object")
     collection, database = "", context.database
     if type(spec.get("pipeline", [])) is not list:
         raise MongoError(Code.TYPE_MISMATCH, "'pipeline' option must be specified as an array")
     if "from" in spec:
         database, collection = parse_from(spec["from"], context.database)
     else:
-        check_own_source("$lookup", spec)
+        check_documents_source("$lookup", spec)
     spec = read_object("$lookup", spec, _FIELDS, ("as",))
     return [_build(spec, database, collection, context)]
 
@@ -247,17 +256,17 @@ def _build(spec: Document, database: str, collection: str, context: StageContext
     local, foreign = spec.get("localField", ""), spec.get("foreignField", "")
     if "pipeline" in spec:
         if bool(local) != bool(foreign):
-            raise failed(
+            raise parse_error(
                 "$lookup requires both or neither of 'localField' and 'foreignField' to be "
                 "specified"
             )
     elif not local or not foreign:
-        raise failed(
+        raise parse_error(
             "$lookup requires either 'pipeline' or both 'localField' and 'foreignField' to be "
             "specified"
         )
     elif "let" in spec:
-        raise failed("$lookup with a 'let' argument must also specify 'pipeline'")
+        raise parse_error("$lookup with a 'let' argument must also specify 'pipeline'")
     split_path(spec["as"])
     equality: tuple[str, str] | None = None
     if local:

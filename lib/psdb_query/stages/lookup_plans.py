@@ -25,7 +25,7 @@ from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
-from psdb_query.stages.joins import HashTable, local_values
+from psdb_query.stages.hash_join import HashTable, local_values
 from psdb_query.stages.model import Run, close, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -54,15 +54,15 @@ class Join(ABC):
 def plan_join(stage: LookupStage, run: Run) -> Join:
     if stage.equality is not None:
         if not stage.collection:
-            return MadeDocuments(stage, run)
+            return DocumentsJoin(stage, run)
         equality = EqualityJoin(stage, run)
         if stage.pipeline is None or not stage.pipeline.stages:
             return equality
-        return ThenPipeline(stage, run, equality)
+        return EqualityPipelineJoin(stage, run, equality)
     assert stage.pipeline is not None
     at = first_correlated(stage)
     if at is None:
-        return OnceJoin(stage, run)
+        return UncorrelatedJoin(stage, run)
     return CorrelatedJoin(stage, run, at)
 
 
@@ -70,24 +70,24 @@ def first_correlated(stage: LookupStage) -> int | None:
     """Return the position of the first stage that uses a `let` variable, or None."""
     assert stage.pipeline is not None
     for at, spec in enumerate(stage.pipeline.spec):
-        if mentions(spec, stage.let):
+        if references_variable(spec, stage.let):
             return at
     return None
 
 
-def mentions(spec: Any, names: dict[str, Any]) -> bool:
+def references_variable(spec: Any, names: dict[str, Any]) -> bool:
     """Return whether a specification may reference one of the variables."""
     kind = type(spec)
     if kind is str:
         return spec.startswith("$$") and spec[2:].partition(".")[0] in names
     if kind is dict:
-        return any(mentions(value, names) for value in spec.values())
+        return any(references_variable(value, names) for value in spec.values())
     if kind is list:
-        return any(mentions(value, names) for value in spec)
+        return any(references_variable(value, names) for value in spec)
     return False
 
 
-def part_of(stage: LookupStage, spec: list[Document]) -> Pipeline:
+def compile_slice(stage: LookupStage, spec: list[Document]) -> Pipeline:
     """Compile a slice of the stage's sub-pipeline."""
     context = stage.context
     part: Pipeline = context.compile(
@@ -112,7 +112,7 @@ def run_foreign(stage: LookupStage, run: Run, pipeline: Pipeline, env: Env) -> A
     return open_foreign(stage, run).run(pipeline, env)
 
 
-async def take(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
+async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
     """Collect all documents of a stream. Return None if they exceed `limit_bytes`."""
     found: Batch = []
     size = 0
@@ -138,13 +138,13 @@ class EqualityJoin(Join):
         self._run = run
         self._collation = stage.context.expressions.collation
         self._foreign = open_foreign(stage, run)
-        self._everything = stage.context.compile(
+        self._full_scan = stage.context.compile(
             [], stage.context.expressions, place="$lookup", depth=stage.context.depth + 1
         )
         self._mode = "index"
         self._table: HashTable | None = None
-        self._looked_up: dict[Any, Batch] = {}
-        self._looked_up_bytes = 0
+        self._cache: dict[Any, Batch] = {}
+        self._cache_bytes = 0
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
         """Use an index if there is one, otherwise a hash table, otherwise a scan."""
@@ -153,7 +153,7 @@ class EqualityJoin(Join):
             if list not in set(map(type, column)):
                 return self._table.find_each(keys_of(column, self._collation))
         values = [local_values(doc, self._parts) for doc in batch]
-        wanted = [[key_of(value, self._collation) for value in own] for own in values]
+        wanted = [[key_of(value, self._collation) for value in doc_values] for doc_values in values]
         if self._mode == "index":
             found = await self._by_index(values, wanted)
             if found is not None:
@@ -175,37 +175,40 @@ class EqualityJoin(Join):
         """Fetch the values that are not cached, then join from the cache. None means no index."""
         missing = {
             key: value
-            for own, keys in zip(values, wanted, strict=True)
-            for value, key in zip(own, keys, strict=True)
-            if key not in self._looked_up
+            for doc_values, keys in zip(values, wanted, strict=True)
+            for value, key in zip(doc_values, keys, strict=True)
+            if key not in self._cache
         }
         if missing:
-            if self._looked_up_bytes > self._run.memory_bytes:
-                self._looked_up, self._looked_up_bytes = {}, 0
+            if self._cache_bytes > self._run.memory_bytes:
+                self._cache, self._cache_bytes = {}, 0
                 return await self._by_index(values, wanted)
             found = await self._foreign.lookup(self._path, list(missing.values()), self._collation)
             if found is None:
                 return None
             table = HashTable(self._path, self._collation)
             table.add(found)
-            self._looked_up_bytes += sizes_of(found)
+            self._cache_bytes += sizes_of(found)
             for key in missing:
-                self._looked_up[key] = table.find([key])
-        return [self._known(own, keys) for own, keys in zip(values, wanted, strict=True)]
+                self._cache[key] = table.find([key])
+        return [
+            self._cached_matches(doc_values, keys)
+            for doc_values, keys in zip(values, wanted, strict=True)
+        ]
 
-    def _known(self, values: list[Any], keys: list[Any]) -> Batch:
+    def _cached_matches(self, values: list[Any], keys: list[Any]) -> Batch:
         """Return the cached matches of one document's values, in ascending order of value."""
         if len(keys) == 1:
-            return list(self._looked_up[keys[0]])
+            return list(self._cache[keys[0]])
         ranks = [order.key(value, self._collation) for value in values]
         found: Batch = []
         for at in sorted(range(len(keys)), key=ranks.__getitem__):
-            found += self._looked_up[keys[at]]
-        return _without_repeats(found)
+            found += self._cache[keys[at]]
+        return _deduplicate(found)
 
     async def _build(self) -> HashTable | None:
         """Build a hash table of the foreign collection. Return None if it exceeds the limit."""
-        source = run_foreign(self._stage, self._run, self._everything, self._run.env)
+        source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
         table = HashTable(self._path, self._collation)
         size = 0
         try:
@@ -223,7 +226,7 @@ class EqualityJoin(Join):
         """Scan the foreign collection, keeping only the documents that match this block."""
         needed = {key: None for keys in wanted for key in keys}
         kept = HashTable(self._path, self._collation)
-        source = run_foreign(self._stage, self._run, self._everything, self._run.env)
+        source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
         try:
             async for batch in source:
                 await self._run.ports.checkpoint(len(batch))
@@ -235,7 +238,7 @@ class EqualityJoin(Join):
         return [kept.find(keys) for keys in wanted]
 
 
-def _without_repeats(documents: Batch) -> Batch:
+def _deduplicate(documents: Batch) -> Batch:
     """Drop repeated `_id`s, which occur when a document matches several values."""
     seen: dict[Any, None] = {}
     result = []
@@ -247,7 +250,7 @@ def _without_repeats(documents: Batch) -> Batch:
     return result
 
 
-class ThenPipeline(Join):
+class EqualityPipelineJoin(Join):
     """An equality join that runs the sub-pipeline over the matches of each local document."""
 
     def __init__(self, stage: LookupStage, run: Run, equality: EqualityJoin) -> None:
@@ -266,7 +269,7 @@ class ThenPipeline(Join):
         return results
 
 
-class MadeDocuments(Join):
+class DocumentsJoin(Join):
     """An equality join with the output of `$documents`, followed by the remaining stages."""
 
     def __init__(self, stage: LookupStage, run: Run) -> None:
@@ -278,10 +281,10 @@ class MadeDocuments(Join):
         self._run = run
         self._collation = stage.context.expressions.collation
         spec = list(stage.pipeline.spec)
-        self._make = part_of(stage, spec[:1])
-        self._rest = part_of(stage, spec[1:])
-        self._varies = mentions(spec[0], stage.let)
-        self._made: HashTable | None = None
+        self._generator = compile_slice(stage, spec[:1])
+        self._rest = compile_slice(stage, spec[1:])
+        self._is_correlated = references_variable(spec[0], stage.let)
+        self._generated: HashTable | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         results = []
@@ -294,19 +297,21 @@ class MadeDocuments(Join):
         return results
 
     async def _table(self, env: Env) -> HashTable:
-        if self._made is None or self._varies:
-            self._made = HashTable(self._path, self._collation)
-            self._made.add(await take(run_foreign(self._stage, self._run, self._make, env)) or [])
-        return self._made
+        if self._generated is None or self._is_correlated:
+            self._generated = HashTable(self._path, self._collation)
+            self._generated.add(
+                await collect(run_foreign(self._stage, self._run, self._generator, env)) or []
+            )
+        return self._generated
 
 
 async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> Batch:
     """Run a pipeline over a list of documents."""
-    own = Run(run.ports, env, run.allow_disk_use, run.memory_bytes)
-    return await take(pipeline.run(rechunk(documents), own)) or []
+    bound_run = Run(run.ports, env, run.allow_disk_use, run.memory_bytes)
+    return await collect(pipeline.run(rechunk(documents), bound_run)) or []
 
 
-class OnceJoin(Join):
+class UncorrelatedJoin(Join):
     """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
 
     def __init__(self, stage: LookupStage, run: Run) -> None:
@@ -318,7 +323,7 @@ class OnceJoin(Join):
         assert self._stage.pipeline is not None
         if self._found is None:
             source = run_foreign(self._stage, self._run, self._stage.pipeline, envs[0])
-            self._found = await take(source) or []
+            self._found = await collect(source) or []
         return [self._found for _ in batch]
 
 
@@ -330,36 +335,36 @@ class CorrelatedJoin(Join):
         self._stage = stage
         self._run = run
         whole = stage.pipeline
-        self._prefix = part_of(stage, list(whole.spec[:at]))
-        self._suffix = part_of(stage, list(whole.spec[at:]))
+        self._prefix = compile_slice(stage, list(whole.spec[:at]))
+        self._suffix = compile_slice(stage, list(whole.spec[at:]))
         self._key = find_equality(whole.spec[at], stage)
         self._indexed = at == 0 and bool(stage.collection) and self._key is not None
-        self._kept: Batch | None = None
+        self._cached: Batch | None = None
         # `$geoNear` needs the collection's index, so it cannot run over cached documents.
-        self._tried = "$geoNear" in whole.spec[at]
+        self._cache_attempted = "$geoNear" in whole.spec[at]
         self._by_key: dict[Any, Batch] | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        bounds = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
+        bound_envs = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
         if self._indexed:
-            found = await self._by_index(bounds)
+            found = await self._by_index(bound_envs)
             if found is not None:
                 return found
             self._indexed = False
-        if not self._tried:
-            self._tried = True
+        if not self._cache_attempted:
+            self._cache_attempted = True
             source = run_foreign(self._stage, self._run, self._prefix, envs[0])
-            self._kept = await take(source, self._run.memory_bytes)
+            self._cached = await collect(source, self._run.memory_bytes)
             self._hash()
-        return [await self._one(bound) for bound in bounds]
+        return [await self._join_document(bound) for bound in bound_envs]
 
-    async def _one(self, env: Env) -> Batch:
+    async def _join_document(self, env: Env) -> Batch:
         await self._run.ports.checkpoint(1)
-        if self._kept is None:
+        if self._cached is None:
             assert self._stage.pipeline is not None
             source = run_foreign(self._stage, self._run, self._stage.pipeline, env)
-            return await take(source) or []
-        documents = self._kept
+            return await collect(source) or []
+        documents = self._cached
         if self._by_key is not None and self._key is not None:
             key = self._key.key(env)
             documents = self._by_key.get(key, [])
@@ -367,19 +372,19 @@ class CorrelatedJoin(Join):
 
     def _hash(self) -> None:
         """Hash the cached documents on the foreign path of the equality condition."""
-        if self._kept is None or self._key is None:
+        if self._cached is None or self._key is None:
             return
         evaluate, collation = self._key.foreign.evaluate, self._key.collation
         self._by_key = {}
-        for doc in self._kept:
+        for doc in self._cached:
             key = key_of(evaluate(doc, self._run.env), collation)
             self._by_key.setdefault(key, []).append(doc)
 
-    async def _by_index(self, bounds: list[Env]) -> list[Batch] | None:
+    async def _by_index(self, bound_envs: list[Env]) -> list[Batch] | None:
         key = self._key
         assert key is not None
         assert key.foreign.path is not None
-        values = [key.value(env) for env in bounds]
+        values = [key.value(env) for env in bound_envs]
         if "." in key.foreign.path and any(type(value) is list for value in values):
             return None
         distinct = {key_of(value, key.collation): value for value in values}
@@ -387,10 +392,10 @@ class CorrelatedJoin(Join):
         found = await foreign.lookup(key.foreign.path, list(distinct.values()), key.collation)
         if found is None:
             return None
-        self._kept = found
+        self._cached = found
         self._hash()
-        result = [await self._one(env) for env in bounds]
-        self._kept, self._by_key = None, None
+        result = [await self._join_document(env) for env in bound_envs]
+        self._cached, self._by_key = None, None
         return result
 
 
@@ -420,7 +425,7 @@ def find_equality(spec: Document, stage: LookupStage) -> EqualityKey | None:
         if type(operands) is not list or len(operands) != 2:
             continue
         for first, second in (operands, operands[::-1]):
-            if not (_is_path(first) and mentions(second, stage.let)):
+            if not (_is_path(first) and references_variable(second, stage.let)):
                 continue
             local = compile_expression(second, ctx)
             if not local.paths:
@@ -448,5 +453,5 @@ def _expr_conjuncts(match: Any) -> list[Any]:
 
 def _conjuncts(expression: Any) -> list[Any]:
     if type(expression) is dict and len(expression) == 1 and type(expression.get("$and")) is list:
-        return [one for part in expression["$and"] for one in _conjuncts(part)]
+        return [conjunct for part in expression["$and"] for conjunct in _conjuncts(part)]
     return [expression]

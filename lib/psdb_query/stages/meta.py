@@ -66,9 +66,9 @@ def per_document(
     """Transform one document at a time, with its metadata in the environment."""
     result = MetaBatch()
     for document, meta in zip(batch, batch.meta, strict=True):
-        made = transform([document], {**env, META: meta})
-        result.extend(made)
-        result.meta.extend([meta] * len(made))
+        output = transform([document], {**env, META: meta})
+        result.extend(output)
+        result.meta.extend([meta] * len(output))
     return result
 
 

@@ -78,7 +78,7 @@ class StageContext(Struct, frozen=True):
     compile: Callable[..., Any]
 
 
-class Modified(Struct, frozen=True):
+class ModifiedPaths(Struct, frozen=True):
     """The effect of a stage on document fields, which decides whether a `$match` can precede it.
 
     Attributes:
@@ -96,13 +96,13 @@ class Modified(Struct, frozen=True):
     renames: Mapping[str, str] = field(default_factory=dict)
 
 
-def written(*paths: str | None) -> Modified:
+def modified_by_setting(*paths: str | None) -> ModifiedPaths:
     """Return the effect of setting these dotted paths."""
-    return Modified(paths=frozenset(path.partition(".")[0] for path in paths if path))
+    return ModifiedPaths(paths=frozenset(path.partition(".")[0] for path in paths if path))
 
 
-UNMODIFIED: Final = Modified()
-REPLACED: Final = Modified(everything=True)
+UNMODIFIED: Final = ModifiedPaths()
+REPLACED: Final = ModifiedPaths(everything=True)
 
 
 class Stage:
@@ -117,7 +117,7 @@ class Stage:
 
     name: str = ""
     reads: frozenset[str] = NOTHING
-    closed: bool = False
+    reads_exhaustive: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Consume the batches of `source` and yield the output batches."""
@@ -131,7 +131,7 @@ class Stage:
         """Return specifications from which another server can compile the same stage."""
         return [self.serialize()]
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return UNMODIFIED
 
     @property
@@ -153,7 +153,7 @@ class Transform(Stage):
             exponentially over many stages.
     """
 
-    guarded: bool = False
+    checks_expansion: bool = False
 
     def transform(self, batch: Batch, env: Env) -> Batch:
         raise NotImplementedError
@@ -161,7 +161,7 @@ class Transform(Stage):
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Transform each batch, keeping metadata with its document."""
         transform, env, checkpoint = self.transform, run.env, run.ports.checkpoint
-        async for batch in _small(source):
+        async for batch in _split_large_batches(source):
             await checkpoint(len(batch))
             if type(batch) is MetaBatch:
                 work: Callable[[], Batch] = partial(per_document, transform, batch, env)
@@ -170,14 +170,14 @@ class Transform(Stage):
                 result = await run.ports.apply(partial(transform, batch, env))
             else:
                 result = transform(batch, env)
-            if self.guarded:
+            if self.checks_expansion:
                 for document in result:
                     check_expanded(document, self.name)
             if result:
                 yield result
 
 
-async def _small(source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
+async def _split_large_batches(source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
     """Split large batches, such as the output of a sort, so that other tasks can run in between."""
     async for batch in source:
         if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:

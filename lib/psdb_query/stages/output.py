@@ -237,7 +237,7 @@ class MergeStage(Stage):
 
 def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is str:
-        return [OutStage(spec, OutTarget(*_named(context.database, spec, "$out")))]
+        return [OutStage(spec, OutTarget(*_validate_target(context.database, spec, "$out")))]
     if type(spec) is not dict:
         raise MongoError(
             16990, f"$out only supports a string or object argument, but found {type_name(spec)}"
@@ -260,7 +260,7 @@ def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
             },
             ("timeField",),
         )
-    return [OutStage(spec, OutTarget(*_named(spec["db"], spec["coll"], "$out"), series))]
+    return [OutStage(spec, OutTarget(*_validate_target(spec["db"], spec["coll"], "$out"), series))]
 
 
 def _without_nulls(spec: Document, *names: str) -> Document:
@@ -272,7 +272,7 @@ def _without_nulls(spec: Document, *names: str) -> Document:
     }
 
 
-def _named(database: str, collection: str, stage: str) -> tuple[str, str]:
+def _validate_target(database: str, collection: str, stage: str) -> tuple[str, str]:
     """Validate and return the target's database and collection names."""
     if (
         not is_database_name(database)
@@ -284,7 +284,7 @@ def _named(database: str, collection: str, stage: str) -> tuple[str, str]:
             Code.INVALID_NAMESPACE,
             f"Invalid {stage} target namespace: '{database[:100]}.{collection[:200]}'",
         )
-    special, internal = _NO_TARGETS[stage]
+    special, internal = _FORBIDDEN_TARGET_CODES[stage]
     if database in ("admin", "config", "local"):
         raise MongoError(internal, f"Cannot {stage} to internal database: {database}")
     if collection.startswith("system."):
@@ -299,7 +299,7 @@ def _named(database: str, collection: str, stage: str) -> tuple[str, str]:
     return database, collection
 
 
-_NO_TARGETS: Final = {"$merge": (31319, 31320), "$out": (17385, 31321)}
+_FORBIDDEN_TARGET_CODES: Final = {"$merge": (31319, 31320), "$out": (17385, 31321)}
 """The error codes for a system collection and for an internal database as the target."""
 
 
@@ -317,7 +317,7 @@ _COMBINATIONS: Final = {
 
 def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is str:
-        _named(context.database, spec, "$merge")
+        _validate_target(context.database, spec, "$merge")
         spec = {"into": spec}
     elif type(spec) is not dict:
         raise MongoError(
@@ -372,7 +372,7 @@ def _into(value: Any, database: str) -> tuple[str, str]:
     if type(value) is str:
         if not value:
             raise MongoError(5786800, "Invalid $merge target namespace: 'into' must not be empty")
-        return _named(database, value, "$merge")
+        return _validate_target(database, value, "$merge")
     if type(value) is not dict:
         raise MongoError(
             51178,
@@ -385,7 +385,7 @@ def _into(value: Any, database: str) -> tuple[str, str]:
             5786801,
             "$merge 'into' field must specify a 'coll' that is not empty, null or undefined",
         )
-    return _named(value.get("db") or database, value["coll"], "$merge")
+    return _validate_target(value.get("db") or database, value["coll"], "$merge")
 
 
 def _on(value: Any) -> tuple[str, ...]:

@@ -71,7 +71,7 @@ class Pipeline(Struct, frozen=True):
         """Return the specification to send to another server, for use with place `internal`."""
         return [spec for stage in self.stages for spec in stage.wire()]
 
-    def leading(self) -> Leading:
+    def leading(self) -> LeadingStages:
         """Return the leading stages that the query planner can execute."""
         return _leading(self.stages)
 
@@ -86,7 +86,7 @@ class Pipeline(Struct, frozen=True):
             raise MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, refusal)
 
 
-class Leading(Struct, frozen=True):
+class LeadingStages(Struct, frozen=True):
     """The leading stages of a pipeline, which the planner can push down into the source query.
 
     Attributes:
@@ -104,7 +104,7 @@ class Leading(Struct, frozen=True):
     limit: int | None
 
 
-def _leading(stages: tuple[Stage, ...]) -> Leading:
+def _leading(stages: tuple[Stage, ...]) -> LeadingStages:
     match = sort = None
     at = 0
     if at < len(stages) and stages[at].name == "$match":
@@ -126,7 +126,7 @@ def _leading(stages: tuple[Stage, ...]) -> Leading:
             break
         elif not stage.one_to_one:
             break
-    return Leading(match, after_match, sort, after_sort, limit)
+    return LeadingStages(match, after_match, sort, after_sort, limit)
 
 
 def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
@@ -136,6 +136,6 @@ def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
         needed |= stage.reads
         if "" in needed:
             return None
-        if stage.closed:
+        if stage.reads_exhaustive:
             return frozenset(needed)
     return None

@@ -9,7 +9,14 @@ from psdb_base.values import MISSING, Document
 from psdb_query.context import Env
 from psdb_query.describe import value_text
 from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.stages.model import EVERYTHING, REPLACED, Modified, Stage, StageContext, Transform
+from psdb_query.stages.model import (
+    EVERYTHING,
+    REPLACED,
+    ModifiedPaths,
+    Stage,
+    StageContext,
+    Transform,
+)
 from psdb_query.stages.ports import Batch
 
 _DECISIONS: Final = {"DESCEND": "descend", "KEEP": "keep", "PRUNE": "prune"}
@@ -61,7 +68,7 @@ class RedactStage(Transform):
             return [element for element in found if element is not MISSING]
         return value
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:

@@ -10,7 +10,7 @@ from psdb_base.values import Document
 from psdb_query import numeric
 from psdb_query.describe import text_of, type_name
 from psdb_query.stages.meta import MetaBatch
-from psdb_query.stages.model import EVERYTHING, REPLACED, Modified, Run, Stage, StageContext
+from psdb_query.stages.model import EVERYTHING, REPLACED, ModifiedPaths, Run, Stage, StageContext
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.specs import read_object
 
@@ -47,7 +47,7 @@ class UnwrapStage(Stage):
             metas = [old | _metadata(row) for old, row in zip(before, batch, strict=True)]
             yield MetaBatch((row["doc"] for row in batch), metas)
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:
@@ -67,7 +67,7 @@ def _metadata(wrapper: Document) -> Document:
     return {"score": score, "scoreDetails": {"value": score, **details}}
 
 
-def unwrapped(stages: list[Document], context: StageContext) -> list[Stage]:
+def compile_and_unwrap(stages: list[Document], context: StageContext) -> list[Stage]:
     """Compile stages that output wrappers, and append the stage that unwraps them."""
     pipeline = context.compile(
         stages,
@@ -81,7 +81,7 @@ def unwrapped(stages: list[Document], context: StageContext) -> list[Stage]:
     return [*pipeline.stages, UnwrapStage()]
 
 
-def chosen(choices: Mapping[str, Any], name: str, field: str) -> Any:
+def parse_enum(choices: Mapping[str, Any], name: str, field: str) -> Any:
     """Look up an enumeration value. Raises BadValue (2) if it is unknown."""
     if name not in choices:
         raise MongoError(
@@ -114,10 +114,10 @@ def _parse_score(spec: Any, context: StageContext) -> list[Stage]:
             "expression": text_of({"string": spec["score"]}),
             "details": [],
         }
-    return unwrapped(
+    return compile_and_unwrap(
         [
             {"$replaceWith": {"doc": "$$ROOT", "raw": spec["score"]}},
-            chosen(NORMALIZATIONS, normalization, "$score.normalization"),
+            parse_enum(NORMALIZATIONS, normalization, "$score.normalization"),
             {"$replaceWith": result},
         ],
         context,

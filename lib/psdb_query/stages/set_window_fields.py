@@ -15,7 +15,7 @@ from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, SortPart, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
-from psdb_query.stages.model import Modified, Run, Stage, StageContext, written
+from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.specs import read_object
@@ -61,7 +61,7 @@ class SetWindowFieldsStage(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Buffer, evaluate and output one partition at a time."""
-        current = _Current(self, run)
+        current = _PartitionBuffer(self, run)
         try:
             async for batch in source:
                 await run.ports.checkpoint(len(batch))
@@ -83,7 +83,8 @@ class SetWindowFieldsStage(Stage):
             yield None, batch
             return
         keys = [
-            self._partition_key(doc, own) for doc, own in zip(batch, envs(batch, env), strict=True)
+            self._partition_key(doc, doc_env)
+            for doc, doc_env in zip(batch, envs(batch, env), strict=True)
         ]
         at = 0
         for key, run in groupby(keys):
@@ -98,8 +99,8 @@ class SetWindowFieldsStage(Stage):
         assert self.partition_by is not None
         return (key_of(partition_value(self.partition_by, doc, env), self.collation),)
 
-    def modified(self) -> Modified:
-        return written(*self.output)
+    def modified(self) -> ModifiedPaths:
+        return modified_by_setting(*self.output)
 
     def serialize(self) -> Document:
         return {"$setWindowFields": self.spec}
@@ -113,7 +114,7 @@ def partition_value(expr: Expr, doc: Document, env: Env) -> Any:
     return None if value is MISSING else value
 
 
-class _Current:
+class _PartitionBuffer:
     """The documents and function inputs of the current partition."""
 
     def __init__(self, stage: SetWindowFieldsStage, run: Run) -> None:
@@ -125,8 +126,8 @@ class _Current:
             MongoError(5643011, "Exceeded max memory. Set 'allowDiskUse: true' to spill to disk"),
         )
         functions = stage.output.values()
-        self._wants_values = any(one.wants_sort_values for one in functions)
-        self._wants_keys = any(one.wants_sort_keys for one in functions)
+        self._wants_values = any(function.wants_sort_values for function in functions)
+        self._wants_keys = any(function.wants_sort_keys for function in functions)
         self._reset()
 
     def _reset(self) -> None:
@@ -167,25 +168,29 @@ class _Current:
         metas = self.metas
         at = 0
         async for docs in self.buffer.drain():
-            made = self._with_results(docs, results)
+            output_docs = self._with_results(docs, results)
             if metas is not None:
-                yield MetaBatch(made, metas[at : at + len(docs)])
+                yield MetaBatch(output_docs, metas[at : at + len(docs)])
             else:
-                yield made
+                yield output_docs
             at += len(docs)
         self._reset()
 
     def _with_results(self, docs: Batch, results: list[Iterator[Any]]) -> Batch:
-        made = docs
+        output_docs = docs
         for parts, result in zip(self.stage.paths, results, strict=True):
             values = list(islice(result, len(docs)))
-            pairs = zip(made, values, strict=True)
+            pairs = zip(output_docs, values, strict=True)
             if len(parts) == 1:
                 name = parts[0]
-                made = [doc if one is MISSING else {**doc, name: one} for doc, one in pairs]
+                output_docs = [
+                    doc if value is MISSING else {**doc, name: value} for doc, value in pairs
+                ]
             else:
-                made = [doc if one is MISSING else assign(doc, parts, one) for doc, one in pairs]
-        return made
+                output_docs = [
+                    doc if value is MISSING else assign(doc, parts, value) for doc, value in pairs
+                ]
+        return output_docs
 
 
 def assign(value: Any, parts: tuple[str, ...], new: Any) -> Any:
@@ -224,8 +229,8 @@ def _parse(spec: Any, context: StageContext) -> list[Stage]:
     sort_path = _sort_path(sorter, ctx)
     _check_conflicts(list(spec["output"]))
     output = {
-        path: compile_window_function(one, sorter, sort_path, ctx, path)
-        for path, one in spec["output"].items()
+        path: compile_window_function(operand, sorter, sort_path, ctx, path)
+        for path, operand in spec["output"].items()
     }
     stage = SetWindowFieldsStage(spec, partition, sorter, sort_path, output, ctx)
     before = _sort_before(partition, spec.get("partitionBy"), sorter, ctx)
@@ -258,7 +263,7 @@ def _sort_before(
         if partition.path is not None and "." not in partition.path:
             name = partition.path
             lead = SortPart(name, (name,), ascending=True)
-            keys = {name: 1, **{key: one for key, one in keys.items() if key != name}}
+            keys = {name: 1, **{key: direction for key, direction in keys.items() if key != name}}
             parts = tuple(part for part in parts if part.path != name)
         else:
             evaluate = _partition_evaluate(partition)

@@ -13,20 +13,27 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
 from psdb_query.projections import tree
-from psdb_query.stages.model import EVERYTHING, REPLACED, Modified, Stage, StageContext, Transform
+from psdb_query.stages.model import (
+    EVERYTHING,
+    REPLACED,
+    ModifiedPaths,
+    Stage,
+    StageContext,
+    Transform,
+)
 from psdb_query.stages.ports import Batch
 
 
-class ShapeStage(Transform):
+class ProjectionStage(Transform):
     """`$project`, `$addFields`, `$set` or `$unset`."""
 
     def __init__(self, name: str, spec: Any, projection: Projection) -> None:
         self.name = name
         self.spec = spec
         self.projection = projection
-        self.closed = projection.kind == "inclusion"
+        self.reads_exhaustive = projection.kind == "inclusion"
         leaves = list(tree_leaves(projection.tree, ""))
-        if self.closed:
+        if self.reads_exhaustive:
             self.reads = EVERYTHING if projection.paths is None else projection.paths
         else:
             self.reads = frozenset(
@@ -36,15 +43,15 @@ class ShapeStage(Transform):
                 for path in leaf.expression.paths
             )
         self._modified = _modified(projection, leaves)
-        self._flat = _flat(projection, leaves)
+        self._top_level_projection = _top_level_projection(projection, leaves)
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        if self._flat is not None:
-            return self._flat(batch, env)
+        if self._top_level_projection is not None:
+            return self._top_level_projection(batch, env)
         apply = self.projection.apply
         return [apply(doc, env) for doc in batch]
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return self._modified
 
     @property
@@ -66,7 +73,7 @@ def tree_leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]
     return found
 
 
-def _flat(
+def _top_level_projection(
     projection: Projection, leaves: list[tuple[str, tree.Leaf]]
 ) -> Callable[[Batch, Env], Batch] | None:
     """Compile a fast path for a projection of top-level fields only; otherwise return None."""
@@ -104,7 +111,7 @@ def _flat(
     return project
 
 
-def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> Modified:
+def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> ModifiedPaths:
     renames: dict[str, str] = {}
     changed: set[str] = set()
     kept: set[str] = set()
@@ -120,16 +127,16 @@ def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> Mo
             changed.add(path)
     if projection.kind == "inclusion":
         # Computing `a.n` turns the scalars in `a` into documents, which affects a kept `a.x` too.
-        return Modified(
+        return ModifiedPaths(
             everything=True, paths=frozenset(changed), kept=frozenset(kept), renames=renames
         )
-    return Modified(paths=frozenset(changed), renames=renames)
+    return ModifiedPaths(paths=frozenset(changed), renames=renames)
 
 
 class ReplaceRootStage(Transform):
     """`$replaceRoot` or `$replaceWith`: replaces each document with the value of an expression."""
 
-    closed = True
+    reads_exhaustive = True
 
     def __init__(self, spec: Any, expression: Expr) -> None:
         self.spec = spec
@@ -140,17 +147,17 @@ class ReplaceRootStage(Transform):
     def transform(self, batch: Batch, env: Env) -> Batch:
         evaluate = self.expression.evaluate
         result = [evaluate(doc, env) for doc in batch]
-        for doc, made in zip(batch, result, strict=True):
-            if type(made) is not dict:
+        for doc, new_root in zip(batch, result, strict=True):
+            if type(new_root) is not dict:
                 raise MongoError(
                     40228,
                     "'newRoot' expression  must evaluate to an object, but resulting value was: "
-                    f"{_value_text(made)}. Type of resulting value: '{type_name(made)}'. Input "
-                    f"document: {text_of(doc)}",
+                    f"{_value_text(new_root)}. Type of resulting value: '{type_name(new_root)}'. "
+                    f"Input document: {text_of(doc)}",
                 )
         return result
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     @property
@@ -173,10 +180,10 @@ _COMPILERS: Final[dict[str, Callable[..., Projection]]] = {
 }
 
 
-def _parse_shape(name: str) -> Callable[[Any, StageContext], list[Stage]]:
+def _parse_projection(name: str) -> Callable[[Any, StageContext], list[Stage]]:
     def parse(spec: Any, context: StageContext) -> list[Stage]:
         projection = _COMPILERS[name](spec, context.expressions, name)
-        return [ShapeStage(name, spec, projection)]
+        return [ProjectionStage(name, spec, projection)]
 
     return parse
 
@@ -200,10 +207,10 @@ def _replace(expression: Any, context: StageContext) -> list[Stage]:
 
 
 PARSERS: Final = {
-    "$addFields": _parse_shape("$addFields"),
-    "$project": _parse_shape("$project"),
+    "$addFields": _parse_projection("$addFields"),
+    "$project": _parse_projection("$project"),
     "$replaceRoot": _parse_replace_root,
     "$replaceWith": _replace,
-    "$set": _parse_shape("$set"),
-    "$unset": _parse_shape("$unset"),
+    "$set": _parse_projection("$set"),
+    "$unset": _parse_projection("$unset"),
 }

@@ -30,13 +30,13 @@ class LimitStage(Stage):
         run: Run,  # noqa: ARG002 -- nothing to count
     ) -> AsyncIterator[Batch]:
         """Stop reading the source as soon as the limit is reached."""
-        left = self.count
+        remaining = self.count
         async for batch in source:
-            if len(batch) < left:
-                left -= len(batch)
+            if len(batch) < remaining:
+                remaining -= len(batch)
                 yield batch
                 continue
-            yield cut(batch, 0, left)
+            yield cut(batch, 0, remaining)
             return
 
     def serialize(self) -> Document:
@@ -50,14 +50,14 @@ class SkipStage(Stage):
         self.count = count
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        left = self.count
+        remaining = self.count
         async for batch in source:
             await run.ports.checkpoint(len(batch))
-            if left >= len(batch):
-                left -= len(batch)
+            if remaining >= len(batch):
+                remaining -= len(batch)
                 continue
-            yield cut(batch, left, len(batch)) if left else batch
-            left = 0
+            yield cut(batch, remaining, len(batch)) if remaining else batch
+            remaining = 0
 
     def serialize(self) -> Document:
         return {"$skip": Int64(self.count)}
@@ -77,7 +77,7 @@ class SampleStage(Stage):
         self.partial = partial
         self.merging = merging
 
-    def halves(self) -> tuple[SampleStage, SampleStage]:
+    def split_for_shards(self) -> tuple[SampleStage, SampleStage]:
         """Return the shard stage and the merging stage."""
         return SampleStage(self.size, partial=True), SampleStage(self.size, merging=True)
 
@@ -103,7 +103,7 @@ class SampleStage(Stage):
                     heapq.heappushpop(kept, entry)
         kept.sort(reverse=True)
         if self.partial:
-            kept = [(one[0], one[1], {"r": -one[0], "d": one[2]}, one[3]) for one in kept]
+            kept = [(key, order, {"r": -key, "d": doc}, meta) for key, order, doc, meta in kept]
         chosen: Batch = [entry[2] for entry in kept]
         if any_meta:
             chosen = MetaBatch(chosen, [entry[3] for entry in kept])
@@ -128,10 +128,10 @@ def parse_count(name: str, value: Any) -> int:
         raise MongoError(Code.FAILED_TO_PARSE, f"Expected a number in: {name}: {text_of(value)}")
     number = as_integer(value)
     if number is None:
-        what = "Expected an integer"
+        problem = "Expected an integer"
         if type(value) in (float, Decimal128) and not is_finite(value):
-            what = "Cannot represent as a 64-bit integer"
-        raise MongoError(Code.FAILED_TO_PARSE, f"{what}: {name}: {text_of(value)}")
+            problem = "Cannot represent as a 64-bit integer"
+        raise MongoError(Code.FAILED_TO_PARSE, f"{problem}: {name}: {text_of(value)}")
     if not fits_long(number):
         raise MongoError(
             Code.FAILED_TO_PARSE, f"Cannot represent as a 64-bit integer: {name}: {text_of(value)}"

@@ -15,7 +15,7 @@ from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.spilling import Record, Runs, refuse_spilling
+from psdb_query.stages.spilling import Record, SortedRuns, refuse_spilling
 
 
 class SortStage(Stage):
@@ -38,15 +38,15 @@ class SortStage(Stage):
         return SortStage(self.sorter, limit if self.limit is None else min(limit, self.limit))
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        held = _Held(self.sorter, self.limit, run)
+        buffer = _SortBuffer(self.sorter, self.limit, run)
         try:
             async for batch in source:
                 await run.ports.checkpoint(len(batch))
-                await held.add(batch)
-            async for result in held.result():
+                await buffer.add(batch)
+            async for result in buffer.result():
                 yield result
         finally:
-            await held.runs.close()
+            await buffer.runs.close()
 
     def serialize(self) -> Document:
         """Return the stage, with an absorbed limit in MongoDB's explain format."""
@@ -64,14 +64,14 @@ class SortStage(Stage):
         return stages
 
 
-class _Held:
+class _SortBuffer:
     """The state of a running sort: documents in memory and sorted runs spilled to disk."""
 
     def __init__(self, sorter: Sorter, limit: int | None, run: Run) -> None:
         self.sorter = sorter
         self.limit = limit
         self.run = run
-        self.runs = Runs(run)
+        self.runs = SortedRuns(run)
         self.size_bytes = 0
         self.largest = 0
         self.docs: Batch = []
@@ -146,25 +146,25 @@ class _Held:
             yield part
 
     async def _merged(self) -> AsyncIterator[Batch]:
-        left = self.limit
+        remaining = self.limit
         async for records in self.runs.merged():
             docs = _restore(records)
-            if left is not None and len(docs) >= left:
-                yield docs.cut(0, left) if type(docs) is MetaBatch else docs[:left]
+            if remaining is not None and len(docs) >= remaining:
+                yield docs.cut(0, remaining) if type(docs) is MetaBatch else docs[:remaining]
                 return
-            if left is not None:
-                left -= len(docs)
+            if remaining is not None:
+                remaining -= len(docs)
             yield docs
 
 
 def _records(sorter: Sorter, docs: Batch, env: Env) -> Iterable[Record]:
     """Yield the spill record of each document, including its metadata."""
     metas = docs.meta if type(docs) is MetaBatch else None
-    for at, (doc, own) in enumerate(zip(docs, envs(docs, env), strict=True)):
+    for at, (doc, doc_env) in enumerate(zip(docs, envs(docs, env), strict=True)):
         record: Document = {"d": doc}
         if metas is not None:
             record["m"] = metas[at]
-        yield sorter.key(doc, own), record
+        yield sorter.key(doc, doc_env), record
 
 
 def _restore(records: list[Record]) -> Batch:

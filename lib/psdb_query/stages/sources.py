@@ -9,7 +9,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.stages.model import NOTHING, REPLACED, Modified, Run, Stage, StageContext, rechunk
+from psdb_query.stages.model import (
+    NOTHING,
+    REPLACED,
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+    rechunk,
+)
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.specs import check_object
 
@@ -18,7 +26,7 @@ class DocumentsStage(Stage):
     """Outputs the elements of an array expression."""
 
     name = "$documents"
-    closed = True
+    reads_exhaustive = True
 
     def __init__(self, spec: Any, expression: Expr) -> None:
         self.spec = spec
@@ -44,7 +52,7 @@ class DocumentsStage(Stage):
             await run.ports.checkpoint(len(batch))
             yield batch
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:
@@ -54,7 +62,7 @@ class DocumentsStage(Stage):
 class ServerStage(Stage):
     """Outputs the documents that the server produces in `PipelinePorts.source`."""
 
-    closed = True
+    reads_exhaustive = True
 
     def __init__(self, name: str, spec: Any, context: StageContext) -> None:
         self.name = name
@@ -69,7 +77,7 @@ class ServerStage(Stage):
     ) -> AsyncIterator[Batch]:
         return run.ports.source(self.name, self.spec, self._database, self._collection)
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:

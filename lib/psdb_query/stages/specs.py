@@ -42,7 +42,9 @@ def read_object(
     stage: str, spec: Any, fields: Mapping[str, tuple[str, ...]], required: tuple[str, ...] = ()
 ) -> Document:
     """Like `check_object`, but first drop typed fields that are null, as if not specified."""
-    given = {name: one for name, one in spec.items() if one is not None or not fields.get(name)}
+    given = {
+        name: value for name, value in spec.items() if value is not None or not fields.get(name)
+    }
     return check_object(stage, given, fields, required)
 
 

@@ -25,17 +25,17 @@ _OUT_RECORDS: Final = 256
 _KEY: Final = itemgetter(0)
 
 
-def refuse_spilling(what: str, limit_bytes: int) -> MongoError:
+def refuse_spilling(operation: str, limit_bytes: int) -> MongoError:
     """Return the error for a stage that exceeds its memory limit without `allowDiskUse`."""
     return MongoError(
         Code.QUERY_EXCEEDED_MEMORY_LIMIT_NO_DISK_USE_ALLOWED,
-        f"{what} exceeded memory limit of {limit_bytes} bytes, but did not opt in to external "
+        f"{operation} exceeded memory limit of {limit_bytes} bytes, but did not opt in to external "
         "sorting. Aborting operation. Pass allowDiskUse:true to opt in.",
     )
 
 
 @dataclass(slots=True)
-class Runs:
+class SortedRuns:
     """The sorted runs of one stage, stored in one temporary file. The owner must call `close`."""
 
     run: Run
@@ -102,7 +102,7 @@ class Runs:
         if out:
             yield out
 
-    async def in_turn(self) -> AsyncIterator[list[Record]]:
+    async def drain_runs(self) -> AsyncIterator[list[Record]]:
         """Yield the records of all runs in the order written, and discard the runs."""
         runs, self.runs = self.runs, []
         for chunks in runs:
@@ -126,10 +126,10 @@ class Runs:
 class ExternalSort:
     """Sorts records by key, spilling to disk when they exceed the memory limit."""
 
-    def __init__(self, what: str, run: Run) -> None:
-        self._what = what
+    def __init__(self, operation: str, run: Run) -> None:
+        self._operation = operation
         self._run = run
-        self._runs = Runs(run)
+        self._runs = SortedRuns(run)
         self._records: list[Record] = []
         self._size_bytes = 0
 
@@ -139,7 +139,7 @@ class ExternalSort:
         self._size_bytes += size_bytes
         if self._size_bytes > self._run.memory_bytes:
             if not self._run.allow_disk_use:
-                raise refuse_spilling(self._what, self._run.memory_bytes)
+                raise refuse_spilling(self._operation, self._run.memory_bytes)
             await self._runs.write(self._take())
 
     def _take(self) -> list[Record]:
@@ -167,31 +167,31 @@ class ExternalSort:
 class DocumentBuffer:
     """A FIFO buffer of documents that spills to disk when it exceeds the memory limit."""
 
-    def __init__(self, run: Run, refuse: MongoError) -> None:
+    def __init__(self, run: Run, memory_error: MongoError) -> None:
         self._run = run
-        self._refuse = refuse
-        self._runs = Runs(run)
-        self._held: list[Document] = []
+        self._memory_error = memory_error
+        self._runs = SortedRuns(run)
+        self._buffered: list[Document] = []
         self._size_bytes = 0
 
     async def add(self, documents: list[Document], size_bytes: int) -> None:
         """Append documents whose estimated total size is `size_bytes`."""
-        self._held += documents
+        self._buffered += documents
         self._size_bytes += size_bytes
         if self._size_bytes > self._run.memory_bytes:
             if not self._run.allow_disk_use:
-                raise self._refuse.copy()
-            await self._runs.write((b"", doc) for doc in self._held)
-            self._held, self._size_bytes = [], 0
+                raise self._memory_error.copy()
+            await self._runs.write((b"", doc) for doc in self._buffered)
+            self._buffered, self._size_bytes = [], 0
 
     async def drain(self) -> AsyncIterator[list[Document]]:
         """Yield all documents and leave the buffer empty."""
-        async for records in self._runs.in_turn():
+        async for records in self._runs.drain_runs():
             yield [doc for _, doc in records]
-        held, self._held, self._size_bytes = self._held, [], 0
-        for at in range(0, len(held), _OUT_RECORDS):
+        buffered, self._buffered, self._size_bytes = self._buffered, [], 0
+        for at in range(0, len(buffered), _OUT_RECORDS):
             await self._run.ports.checkpoint(1)
-            yield held[at : at + _OUT_RECORDS]
+            yield buffered[at : at + _OUT_RECORDS]
 
     async def close(self) -> None:
         await self._runs.close()

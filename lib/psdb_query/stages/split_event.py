@@ -14,7 +14,7 @@ from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.resume_tokens import document, fragment_token
 from psdb_base.values import Document
 from psdb_query.context import Env
-from psdb_query.stages.model import REPLACED, Modified, Stage, StageContext, Transform
+from psdb_query.stages.model import REPLACED, ModifiedPaths, Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch
 
 _ENVELOPE_BYTES: Final = 1024
@@ -66,7 +66,7 @@ class SplitLargeEventStage(Transform):
             for at, fragment in enumerate(fragments)
         ]
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:

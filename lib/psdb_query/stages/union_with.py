@@ -8,11 +8,11 @@ from typing import Any, Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import type_name
-from psdb_query.stages.foreign import check_own_source, check_source, failed
+from psdb_query.stages.foreign import check_documents_source, check_source, parse_error
 from psdb_query.stages.model import (
     EVERYTHING,
     REPLACED,
-    Modified,
+    ModifiedPaths,
     Run,
     Stage,
     StageContext,
@@ -37,8 +37,8 @@ class UnionWithStage(Stage):
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
         """The other collection and the collections that the sub-pipeline reads."""
-        own = ((self.database, self.collection),) if self.collection else ()
-        return own + self.pipeline.foreign
+        direct = ((self.database, self.collection),) if self.collection else ()
+        return direct + self.pipeline.foreign
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         async for batch in source:
@@ -53,7 +53,7 @@ class UnionWithStage(Stage):
         finally:
             await close(other)
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         return REPLACED
 
     def serialize(self) -> Document:
@@ -78,9 +78,9 @@ def _parse_union_with(spec: Any, context: StageContext) -> list[Stage]:
         if "coll" in given:
             check_source(context.database, collection, "$unionWith")
         else:
-            check_own_source("$unionWith", spec)
+            check_documents_source("$unionWith", spec)
     else:
-        raise failed(
+        raise parse_error(
             "the $unionWith stage specification must be an object or string, but found "
             f"{type_name(spec)}"
         )

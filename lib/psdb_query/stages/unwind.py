@@ -13,7 +13,7 @@ from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import PATH_PARTS_MAX, split_path
 from psdb_query.sorting import column_of
-from psdb_query.stages.model import Modified, Stage, StageContext, Transform
+from psdb_query.stages.model import ModifiedPaths, Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch
 
 
@@ -123,9 +123,9 @@ class UnwindStage(Transform):
             return doc
         return set_at(doc, parts, None if at is None else Int64(at))
 
-    def modified(self) -> Modified:
+    def modified(self) -> ModifiedPaths:
         index = None if self.index is None else self.index.partition(".")[0]
-        return Modified(paths=frozenset({self.path} if index is None else {self.path, index}))
+        return ModifiedPaths(paths=frozenset({self.path} if index is None else {self.path, index}))
 
     def serialize(self) -> Document:
         spec: Document = {"path": f"${self.path}"}

@@ -48,7 +48,7 @@ NAMES: Final[dict[str, str]] = {
 }
 """Maps each accepted name, in lowercase, to the canonical one. `none` disables stemming."""
 
-_STEMS_KEPT: Final = 50_000
+_STEM_CACHE_MAX: Final = 50_000
 _ALGORITHMS: Final = {"dutch": "dutch_porter"}
 """Languages for which MongoDB uses an older algorithm than the stemmer library's default."""
 
@@ -86,4 +86,4 @@ def _language(name: str, version: int) -> Language:
     import snowballstemmer
 
     stem = snowballstemmer.stemmer(_ALGORITHMS.get(name, name)).stemWord
-    return Language(name, stop_words(name), lru_cache(maxsize=_STEMS_KEPT)(stem), version)
+    return Language(name, stop_words(name), lru_cache(maxsize=_STEM_CACHE_MAX)(stem), version)

@@ -19,10 +19,10 @@ from psdb_query.text.languages import Language, find_language
 from psdb_query.text.search import Search
 from psdb_query.text.words import fold, terms
 
-WHOLE: Final = "$**"
+WILDCARD: Final = "$**"
 _UNKNOWN_OVERRIDE: Final = 17262
 _OVERRIDE_TYPE: Final = 17261
-_ALONE: Final = 0.1
+_EXACT_MATCH_BONUS: Final = 0.1
 
 
 class TextFields(Struct, frozen=True):
@@ -54,30 +54,30 @@ class TextFields(Struct, frozen=True):
             if name == self.override:
                 continue
             path = f"{prefix}{name}"
-            weight, leads_on = self._weight(path)
-            if weight or leads_on:
-                yield from self._value(value, path, weight, leads_on, language)
+            weight, has_indexed_children = self._weight(path)
+            if weight or has_indexed_children:
+                yield from self._value(value, path, weight, has_indexed_children, language)
 
     def _value(
-        self, value: Any, path: str, weight: float, leads_on: bool, language: Language
+        self, value: Any, path: str, weight: float, has_indexed_children: bool, language: Language
     ) -> Iterator[tuple[str, Language, float]]:
         if type(value) is str:
             if weight:
                 yield value, language, weight
         elif type(value) is dict:
-            if leads_on:
+            if has_indexed_children:
                 yield from self._walk(value, f"{path}.", language)
         elif type(value) is list:
             for element in value:
                 if type(element) is not list:
-                    yield from self._value(element, path, weight, leads_on, language)
+                    yield from self._value(element, path, weight, has_indexed_children, language)
 
     def _weight(self, path: str) -> tuple[float, bool]:
         """Return the weight of a path, and whether any path below it is indexed."""
         weights = self.weights
-        whole = weights.get(WHOLE)
-        weight = weights.get(path, whole or 0)
-        if whole:
+        wildcard = weights.get(WILDCARD)
+        weight = weights.get(path, wildcard or 0)
+        if wildcard:
             return weight, True
         below = f"{path}."
         return weight, any(name.startswith(below) for name in weights)
@@ -107,7 +107,7 @@ class TextFields(Struct, frozen=True):
         has_term = False
         negated = set(search.negated)
         positive = set(search.positive)
-        compared: list[str] = []
+        normalized: list[str] = []
         for text, language, _weight in self.texts(document):
             for term in terms(
                 text, language, case_sensitive=search.case_sensitive, marked=search.marked
@@ -115,15 +115,20 @@ class TextFields(Struct, frozen=True):
                 if term in negated:
                     return False
                 has_term = has_term or term in positive
-            compared.append(search.compared(text))
+            normalized.append(search.normalized(text))
         if not has_term:
             return False
-        if any(_holds(compared, search.compared(one)) for one in search.negated_phrases):
+        if any(
+            _contains_phrase(normalized, search.normalized(phrase))
+            for phrase in search.negated_phrases
+        ):
             return False
-        return all(_holds(compared, search.compared(one)) for one in search.phrases)
+        return all(
+            _contains_phrase(normalized, search.normalized(phrase)) for phrase in search.phrases
+        )
 
 
-def _holds(texts: list[str], phrase: str) -> bool:
+def _contains_phrase(texts: list[str], phrase: str) -> bool:
     return any(phrase in text for text in texts)
 
 
@@ -142,5 +147,5 @@ def _score_text(text: str, language: Language, weight: float, found: dict[str, f
     for term, (count, frequency, _share) in counts.items():
         score = weight * frequency * (0.5 * count / total + 0.5)
         if len(text) == len(term) and fold(text, language) == term:
-            score *= 1 + _ALONE
+            score *= 1 + _EXACT_MATCH_BONUS
         found[term] = found.get(term, 0.0) + score

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from psdb_query.text.languages import Language
-from psdb_query.text.words import fold, is_delimiter, terms, without_marks
+from psdb_query.text.words import fold, is_delimiter, strip_diacritics, terms
 
 
 @dataclass(slots=True)
@@ -43,11 +43,11 @@ class Search:
             or self.case_sensitive or self.marked
         )  # fmt: skip
 
-    def compared(self, text: str) -> str:
+    def normalized(self, text: str) -> str:
         """Normalize a string for phrase comparison."""
         if not self.case_sensitive:
             text = fold(text, self.language)
-        return text if self.marked else without_marks(text, self.language)
+        return text if self.marked else strip_diacritics(text, self.language)
 
 
 def parse_search(

@@ -18,26 +18,26 @@ _ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(rf"(?:{_LETTERS}|[_'])
 """Punctuation, symbols and whitespace separate words, but English words may have apostrophes."""
 
 
-_ASCII_SIGNS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
-_OLD_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_SIGNS}']+").findall
-_OLD_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_SIGNS}]+").findall
-_ASCII_LOWER: Final = {ord(one): one.lower() for one in string.ascii_uppercase}
+_ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
+_ASCII_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}']+").findall
+_ASCII_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}]+").findall
+_ASCII_LOWER: Final = {ord(letter): letter.lower() for letter in string.ascii_uppercase}
 
 
 @lru_cache(maxsize=4096)
 def is_delimiter(character: str, version: int) -> bool:
     """Return whether a character separates words in every language."""
-    return not (_OLD_ENGLISH_WORD if is_old(version) else _ENGLISH_WORD)(character)
+    return not (_ASCII_ENGLISH_WORD if is_ascii_only(version) else _ENGLISH_WORD)(character)
 
 
 def words(text: str, language: Language) -> list[str]:
     """Split a string into words, without normalizing them."""
-    if is_old(language.version):
-        return (_OLD_ENGLISH_WORD if language.name == "english" else _OLD_WORD)(text)
+    if is_ascii_only(language.version):
+        return (_ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD)(text)
     return (_ENGLISH_WORD if language.name == "english" else _WORD)(text)
 
 
-def is_old(version: int) -> bool:
+def is_ascii_only(version: int) -> bool:
     """Return whether a text index version uses the ASCII-only rules that preceded version 3."""
     return version < 3
 
@@ -46,17 +46,17 @@ def fold(text: str, language: Language) -> str:
     """Convert a string to lowercase by the rules of the index version."""
     if text.isascii():
         return text.lower()
-    if is_old(language.version):
+    if is_ascii_only(language.version):
         return text.translate(_ASCII_LOWER)
     return text.replace("İ", "i").lower()
 
 
-def without_marks(text: str, language: Language) -> str:
+def strip_diacritics(text: str, language: Language) -> str:
     """Remove diacritics, unless the index version treats them as significant."""
-    if text.isascii() or is_old(language.version):
+    if text.isascii() or is_ascii_only(language.version):
         return text
     parts = unicodedata.normalize("NFD", text)
-    kept = "".join(one for one in parts if unicodedata.category(one) != "Mn")
+    kept = "".join(character for character in parts if unicodedata.category(character) != "Mn")
     return unicodedata.normalize("NFC", kept)
 
 
@@ -73,4 +73,4 @@ def terms(
         if lower in stops:
             continue
         term = stem(word if case_sensitive else lower)
-        yield term if marked else without_marks(term, language)
+        yield term if marked else strip_diacritics(term, language)

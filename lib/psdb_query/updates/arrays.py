@@ -17,10 +17,10 @@ from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import text_of, type_name
 from psdb_query.filters import compile_filter
 from psdb_query.filters.operands import is_regex, parse_long
-from psdb_query.updates.build import Build
-from psdb_query.updates.fields import same
+from psdb_query.updates.context import ParseContext
+from psdb_query.updates.fields import is_identical
 from psdb_query.updates.nodes import Leaf, Path
-from psdb_query.updates.state import State, dotted
+from psdb_query.updates.state import UpdateState, dotted
 
 Sorter: TypeAlias = Callable[[list[Any]], list[Any]]
 Test: TypeAlias = Callable[[Any, Env], bool]
@@ -40,7 +40,7 @@ class Push(Leaf):
         self.slice = slice_
         self.added = Added(len(values)) if position is None and sort is None else None
 
-    def change(self, old: Any, state: State, path: Path) -> Any:
+    def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         if old.__class__ is not list:
             raise MongoError(
                 Code.BAD_VALUE,
@@ -50,9 +50,9 @@ class Push(Leaf):
         new = self._put(old)
         if self.sort is None and self.slice is None:
             return new if self.values else old
-        return old if len(old) == len(new) and all(map(same, old, new)) else new
+        return old if len(old) == len(new) and all(map(is_identical, old, new)) else new
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         return self._put([])
 
     def _put(self, old: list[Any]) -> list[Any]:
@@ -83,7 +83,7 @@ class AddToSet(Leaf):
         self.values = list(keyed.values())
         self.collation = collation
 
-    def change(self, old: Any, _state: State, path: Path) -> Any:
+    def change(self, old: Any, _state: UpdateState, path: Path) -> Any:
         if old.__class__ is not list:
             raise MongoError(
                 Code.BAD_VALUE,
@@ -102,7 +102,7 @@ class AddToSet(Leaf):
         fresh = [value for key, value in pairs if key not in present]
         return old + fresh if fresh else old
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         return self.values
 
 
@@ -115,7 +115,7 @@ class Pull(Leaf):
     def __init__(self, test: Test) -> None:
         self.test = test
 
-    def change(self, old: Any, state: State, _path: Path) -> Any:
+    def change(self, old: Any, state: UpdateState, _path: Path) -> Any:
         if old.__class__ is not list:
             raise MongoError(Code.BAD_VALUE, "Cannot apply $pull to a non-array value")
         test, env = self.test, state.env
@@ -132,7 +132,7 @@ class Pop(Leaf):
     def __init__(self, *, last: bool) -> None:
         self.last = last
 
-    def change(self, old: Any, _state: State, path: Path) -> Any:
+    def change(self, old: Any, _state: UpdateState, path: Path) -> Any:
         if old.__class__ is not list:
             raise MongoError(
                 Code.TYPE_MISMATCH,
@@ -146,7 +146,7 @@ class Pop(Leaf):
 # Operand parsing
 
 
-def make_push(_name: str, operand: Any, build: Build) -> Leaf:
+def make_push(_name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse a `$push` operand: a value, or `{$each, $position, $slice, $sort}`."""
     if operand.__class__ is not dict or "$each" not in operand:
         return Push([operand], None, None, None)
@@ -166,20 +166,20 @@ def make_push(_name: str, operand: Any, build: Build) -> Leaf:
         _whole_number(
             operand, "$position", "The value for $position must be an integer value, not of type: "
         ),
-        None if sort is MISSING else make_sorter(sort, build.ctx.collation),
+        None if sort is MISSING else make_sorter(sort, context.ctx.collation),
         _whole_number(
             operand, "$slice", "The value for $slice must be an integer value but was given type: "
         ),
     )
 
 
-def _whole_number(operand: dict[str, Any], clause: str, complaint: str) -> int | None:
+def _whole_number(operand: dict[str, Any], clause: str, message: str) -> int | None:
     value = operand.get(clause, MISSING)
     if value is MISSING:
         return None
     found = numeric.as_integer(value)
     if found is None or not numeric.fits_long(found):
-        raise MongoError(Code.BAD_VALUE, complaint + type_name(value))
+        raise MongoError(Code.BAD_VALUE, message + type_name(value))
     return found
 
 
@@ -243,9 +243,9 @@ def _field(value: Any, path: Path) -> Any:
     return value
 
 
-def make_add_to_set(_name: str, operand: Any, build: Build) -> Leaf:
+def make_add_to_set(_name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse an `$addToSet` operand: a value, or `{$each: [...]}`."""
-    collation = build.ctx.collation
+    collation = context.ctx.collation
     if operand.__class__ is not dict or next(iter(operand), "") != "$each":
         return AddToSet([operand], collation)
     values = operand["$each"]
@@ -266,16 +266,16 @@ _PATHLESS: Final = frozenset(("$and", "$comment", "$expr", "$jsonSchema", "$nor"
 """Operators that make a `$pull` operand a filter on object elements."""
 
 
-def make_pull(_name: str, operand: Any, build: Build) -> Leaf:
+def make_pull(_name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse a `$pull` operand: a value, a condition on elements, or a filter on objects."""
     if operand.__class__ is dict:
         first = next(iter(operand), "")
         if not first.startswith("$") or first in _PATHLESS:
-            return Pull(_object_test(operand, build.ctx))
-        return Pull(_value_test(operand, build.ctx))
+            return Pull(_object_test(operand, context.ctx))
+        return Pull(_value_test(operand, context.ctx))
     if is_regex(operand):
-        return Pull(_value_test(operand, build.ctx))
-    return Pull(_equality_test([operand], build.ctx.collation))
+        return Pull(_value_test(operand, context.ctx))
+    return Pull(_equality_test([operand], context.ctx.collation))
 
 
 def _object_test(spec: dict[str, Any], ctx: CompileContext) -> Test:
@@ -293,17 +293,17 @@ def _equality_test(values: list[Any], collation: Collation | None) -> Test:
     return lambda element, _env: order.key(element, collation) in keys
 
 
-def make_pull_all(_name: str, operand: Any, build: Build) -> Leaf:
+def make_pull_all(_name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse a `$pullAll` operand, which is an array of values."""
     if operand.__class__ is not list:
         raise MongoError(
             Code.BAD_VALUE,
             f"$pullAll requires an array argument but was given a {type_name(operand)}",
         )
-    return Pull(_equality_test(operand, build.ctx.collation))
+    return Pull(_equality_test(operand, context.ctx.collation))
 
 
-def make_pop(name: str, operand: Any, _build: Build) -> Leaf:
+def make_pop(name: str, operand: Any, _build: ParseContext) -> Leaf:
     """Parse a `$pop` operand: 1 for the last element or -1 for the first."""
     number = parse_long(name, operand)
     if number not in (1, -1):

@@ -19,15 +19,15 @@ from psdb_base.values import MISSING
 from psdb_query import numeric
 from psdb_query.context import Collation
 from psdb_query.describe import type_name
-from psdb_query.updates.build import Build
+from psdb_query.updates.context import ParseContext
 from psdb_query.updates.nodes import Leaf, Path
-from psdb_query.updates.state import REMOVED, State, dotted, element_text, immutable_id
+from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text, immutable_id
 
 _SCALARS: Final = (str, int, bool, Int64)
 """Types for which equal values of the same type have identical encodings."""
 
 
-def same(old: Any, new: Any) -> bool:
+def is_identical(old: Any, new: Any) -> bool:
     """Return whether two values have identical BSON encodings."""
     if old is new:
         return True
@@ -46,10 +46,10 @@ class Set(Leaf):
     def __init__(self, value: Any) -> None:
         self.value = value
 
-    def change(self, old: Any, _state: State, _path: Path) -> Any:
-        return old if same(old, self.value) else self.value
+    def change(self, old: Any, _state: UpdateState, _path: Path) -> Any:
+        return old if is_identical(old, self.value) else self.value
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         return self.value
 
 
@@ -58,10 +58,10 @@ class SetOnInsert(Set):
 
     __slots__ = ()
 
-    def apply(self, old: Any, state: State, path: Path) -> Any:
+    def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         return super().apply(old, state, path) if state.is_insert else old
 
-    def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
+    def block(self, value: Any, state: UpdateState, path: Path, rest: Path) -> None:
         if state.is_insert:
             super().block(value, state, path, rest)
 
@@ -73,7 +73,7 @@ class Unset(Leaf):
     creates = False
     tolerant = True
 
-    def change(self, _old: Any, _state: State, _path: Path) -> Any:
+    def change(self, _old: Any, _state: UpdateState, _path: Path) -> Any:
         return REMOVED
 
 
@@ -90,7 +90,7 @@ class Arithmetic(Leaf):
         self.compute = compute
         self.initial = initial
 
-    def change(self, old: Any, state: State, path: Path) -> Any:
+    def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         """Return the result, or `old` itself if its type and value are unchanged."""
         if type(old) not in numeric.RANKS:
             raise MongoError(
@@ -108,7 +108,7 @@ class Arithmetic(Leaf):
             )
         return old if type(old) is type(new) and order.equal(old, new) else new
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         return self.initial
 
 
@@ -116,7 +116,7 @@ def _number_kind(value: Any) -> str:
     return "(NumberInt" if numeric.rank(value) == numeric.INT else "(NumberLong"
 
 
-class Bound(Leaf):
+class MinMax(Leaf):
     """`$min` (`sign` is -1) and `$max` (`sign` is 1)."""
 
     __slots__ = ("collation", "sign", "value")
@@ -126,11 +126,11 @@ class Bound(Leaf):
         self.sign = sign
         self.collation = collation
 
-    def change(self, old: Any, _state: State, _path: Path) -> Any:
+    def change(self, old: Any, _state: UpdateState, _path: Path) -> Any:
         beyond = order.compare(self.value, old, self.collation) * self.sign > 0
         return self.value if beyond else old
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         return self.value
 
 
@@ -142,11 +142,11 @@ class CurrentDate(Leaf):
     def __init__(self, *, timestamp: bool) -> None:
         self.timestamp = timestamp
 
-    def change(self, old: Any, state: State, path: Path) -> Any:
+    def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         new = self.create(state, path)
-        return old if same(old, new) else new
+        return old if is_identical(old, new) else new
 
-    def create(self, state: State, _path: Path) -> Any:
+    def create(self, state: UpdateState, _path: Path) -> Any:
         """Return the current date, or for a timestamp the cluster time if there is one."""
         now = state.env["NOW"]
         if not self.timestamp:
@@ -162,7 +162,7 @@ class RenameSource(Leaf):
     creates = False
     tolerant = True
 
-    def change(self, _old: Any, _state: State, _path: Path) -> Any:
+    def change(self, _old: Any, _state: UpdateState, _path: Path) -> Any:
         return REMOVED
 
 
@@ -175,7 +175,7 @@ class RenameTarget(Leaf):
         self.source = source
         self.target = target
 
-    def apply(self, old: Any, state: State, path: Path) -> Any:
+    def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         """Return the source's value, or `old` if the source does not exist."""
         value = self._find(state)
         if value is MISSING:
@@ -184,12 +184,12 @@ class RenameTarget(Leaf):
             raise immutable_id(path)  # even if the value is equal
         return value
 
-    def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
+    def block(self, value: Any, state: UpdateState, path: Path, rest: Path) -> None:
         """Reject the path, unless the source does not exist."""
         if self._find(state) is not MISSING:
             self._refuse(value, path, rest, state)
 
-    def _find(self, state: State) -> Any:
+    def _find(self, state: UpdateState) -> Any:
         """Return the source's value. An array on the source or destination path is an error."""
         value: Any = state.original
         array: str | None = None
@@ -213,7 +213,7 @@ class RenameTarget(Leaf):
         self._check_target(state)
         return value
 
-    def _check_target(self, state: State) -> None:
+    def _check_target(self, state: UpdateState) -> None:
         value: Any = state.original
         for at, name in enumerate(self.target):
             if value.__class__ is list:
@@ -223,7 +223,7 @@ class RenameTarget(Leaf):
             value = value.get(name, MISSING)
 
     @staticmethod
-    def _refuse_array(which: str, path: Path, array: str, state: State) -> None:
+    def _refuse_array(which: str, path: Path, array: str, state: UpdateState) -> None:
         raise MongoError(
             Code.BAD_VALUE,
             f"The {which} field cannot be an array element, '{dotted(path)}' in doc with "
@@ -239,7 +239,7 @@ class Bits(Leaf):
     def __init__(self, steps: list[tuple[Callable[[int, int], int], int]]) -> None:
         self.steps = steps
 
-    def change(self, old: Any, state: State, path: Path) -> Any:
+    def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         """Apply the operations. The result is a long if any operand is."""
         if type(old) not in (int, Int64):
             raise MongoError(
@@ -249,9 +249,9 @@ class Bits(Leaf):
                 f"{type_name(old)}",
             )
         new = self._compute(old)
-        return old if same(old, new) else new
+        return old if is_identical(old, new) else new
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         return self._compute(0)
 
     def _compute(self, value: Any) -> Any:
@@ -266,24 +266,24 @@ class Bits(Leaf):
 # Operand parsing
 
 
-def make_set(_name: str, operand: Any, _build: Build) -> Leaf:
+def make_set(_name: str, operand: Any, _build: ParseContext) -> Leaf:
     return Set(operand)
 
 
-def make_set_on_insert(_name: str, operand: Any, _build: Build) -> Leaf:
+def make_set_on_insert(_name: str, operand: Any, _build: ParseContext) -> Leaf:
     return SetOnInsert(operand)
 
 
-def make_unset(_name: str, _operand: Any, _build: Build) -> Leaf:
+def make_unset(_name: str, _operand: Any, _build: ParseContext) -> Leaf:
     return Unset()
 
 
-def make_inc(name: str, operand: Any, _build: Build) -> Leaf:
+def make_inc(name: str, operand: Any, _build: ParseContext) -> Leaf:
     _check_number("increment", name, operand)
     return Arithmetic("$inc", operand, numeric.add, operand)
 
 
-def make_mul(name: str, operand: Any, _build: Build) -> Leaf:
+def make_mul(name: str, operand: Any, _build: ParseContext) -> Leaf:
     """Parse a `$mul` operand. A missing field becomes a zero of the operand's type."""
     _check_number("multiply", name, operand)
     return Arithmetic("$mul", operand, numeric.multiply, numeric.multiply(operand, 0))
@@ -297,21 +297,21 @@ def _check_number(verb: str, name: str, operand: Any) -> None:
         )
 
 
-def make_min(_name: str, operand: Any, build: Build) -> Leaf:
-    return Bound(operand, -1, build.ctx.collation)
+def make_min(_name: str, operand: Any, context: ParseContext) -> Leaf:
+    return MinMax(operand, -1, context.ctx.collation)
 
 
-def make_max(_name: str, operand: Any, build: Build) -> Leaf:
-    return Bound(operand, 1, build.ctx.collation)
+def make_max(_name: str, operand: Any, context: ParseContext) -> Leaf:
+    return MinMax(operand, 1, context.ctx.collation)
 
 
-_TYPE_WANTED: Final = (
+_TYPE_REQUIRED: Final = (
     "The '$type' string field is required to be 'date' or 'timestamp': "
     "{$currentDate: {field : {$type: 'date'}}}"
 )
 
 
-def make_current_date(_name: str, operand: Any, _build: Build) -> Leaf:
+def make_current_date(_name: str, operand: Any, _build: ParseContext) -> Leaf:
     """Parse a `$currentDate` operand: a bool, or `{$type: "date" | "timestamp"}`."""
     if type(operand) is bool:
         return CurrentDate(timestamp=False)
@@ -326,11 +326,11 @@ def make_current_date(_name: str, operand: Any, _build: Build) -> Leaf:
             raise MongoError(Code.BAD_VALUE, f"Unrecognized $currentDate option: {option}")
     kind = operand.get("$type")
     if type(kind) is not str or kind not in ("date", "timestamp"):
-        raise MongoError(Code.BAD_VALUE, _TYPE_WANTED)
+        raise MongoError(Code.BAD_VALUE, _TYPE_REQUIRED)
     return CurrentDate(timestamp=kind == "timestamp")
 
 
-def make_rename(name: str, operand: Any, build: Build) -> Leaf:
+def make_rename(name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse a `$rename` operand and return the leaf for the destination path."""
     shown = element_text(name, operand)
     source, target = tuple(name.split(".")), tuple(str(operand).split("."))
@@ -349,7 +349,7 @@ def make_rename(name: str, operand: Any, build: Build) -> Leaf:
             f"The source and target field for $rename must not be on the same path: {shown}",
         )
     for which, path in (("source", source), ("destination", target)):
-        if any(map(build.is_dynamic, path)):
+        if any(map(context.is_dynamic, path)):
             raise MongoError(
                 Code.BAD_VALUE, f"The {which} field for $rename may not be dynamic: {dotted(path)}"
             )
@@ -364,7 +364,7 @@ _BIT_STEPS: Final[dict[str, Callable[[int, int], int]]] = {
 _BIT_FORM: Final = "{$bit: {field: {and/or/xor: #}}"
 
 
-def make_bit(_name: str, operand: Any, _build: Build) -> Leaf:
+def make_bit(_name: str, operand: Any, _build: ParseContext) -> Leaf:
     """Parse a `$bit` operand: `{and | or | xor: <int or long>, ...}`."""
     if type(operand) is not dict:
         raise MongoError(

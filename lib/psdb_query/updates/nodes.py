@@ -19,14 +19,14 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.paths import array_index
 from psdb_base.values import MISSING
 from psdb_query.context import Env
-from psdb_query.updates.state import REMOVED, State, dotted, element_text
+from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text
 
 Path: TypeAlias = tuple[str, ...]
 ElementTest: TypeAlias = Callable[[Any, Env], bool]
 
 PADDING_MAX: Final = 1_500_000
 """The maximum number of nulls with which an update may pad an array to reach an index."""
-_POSITIONS_KEPT: Final = 64
+_POSITION_CACHE_MAX: Final = 64
 
 
 class Leaf:
@@ -43,20 +43,20 @@ class Leaf:
     tolerant = False
     added: Added | None = None
 
-    def apply(self, old: Any, state: State, path: Path) -> Any:
+    def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         if old is MISSING:
             return self.create(state, path)
         return self.change(old, state, path)
 
-    def change(self, old: Any, state: State, path: Path) -> Any:
+    def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         """Return the new value of an existing field, or `old` itself if it is unchanged."""
         raise NotImplementedError
 
-    def create(self, _state: State, _path: Path) -> Any:
+    def create(self, _state: UpdateState, _path: Path) -> Any:
         """Return the value for a missing field, or MISSING to leave it absent."""
         return MISSING
 
-    def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
+    def block(self, value: Any, state: UpdateState, path: Path, rest: Path) -> None:
         """Handle a `value` at `path` that cannot contain the remaining components `rest`.
 
         Raises PathNotViable (28) unless the operator is tolerant.
@@ -65,7 +65,7 @@ class Leaf:
             return
         self._refuse(value, path, rest, state)
 
-    def _refuse(self, value: Any, path: Path, rest: Path, _state: State) -> None:
+    def _refuse(self, value: Any, path: Path, rest: Path, _state: UpdateState) -> None:
         element = element_text(path[-1], value)
         if self.creates:
             message = f"Cannot create field '{rest[0]}' in element {{{element}}}"
@@ -92,7 +92,7 @@ class ObjectNode:
         self._items: tuple[tuple[str, Node], ...] | None = None
         self._cache: dict[str, tuple[tuple[str, Node], ...]] = {}
 
-    def items(self, state: State, path: Path) -> tuple[tuple[str, Node], ...]:
+    def items(self, state: UpdateState, path: Path) -> tuple[tuple[str, Node], ...]:
         """Return (name, node) pairs in application order, with `$` resolved."""
         items = self._items
         if items is None:
@@ -108,18 +108,18 @@ class ObjectNode:
         found = self._cache.get(position)
         if found is None:
             children = dict(self.children)
-            there = children.get(position)
+            existing = children.get(position)
             children[position] = (
                 self.positional
-                if there is None
-                else merge(there, self.positional, (*path, position))
+                if existing is None
+                else merge(existing, self.positional, (*path, position))
             )
             found = in_order(children)
-            if len(self._cache) < _POSITIONS_KEPT:
+            if len(self._cache) < _POSITION_CACHE_MAX:
                 self._cache[position] = found
         return found
 
-    def apply(self, old: Any, state: State, path: Path) -> Any:
+    def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         """Apply the children to the fields or elements of `old`."""
         kind = old.__class__
         if kind is dict:
@@ -131,7 +131,7 @@ class ObjectNode:
         self.block(old, state, path, ())
         return old
 
-    def apply_fields(self, old: dict[str, Any], state: State, path: Path) -> dict[str, Any]:
+    def apply_fields(self, old: dict[str, Any], state: UpdateState, path: Path) -> dict[str, Any]:
         """Apply the children to the fields of a document."""
         new: dict[str, Any] | None = None
         for name, node in self.items(state, path):
@@ -147,7 +147,7 @@ class ObjectNode:
                 new[name] = after
         return old if new is None else new
 
-    def _apply_elements(self, old: list[Any], state: State, path: Path) -> list[Any]:
+    def _apply_elements(self, old: list[Any], state: UpdateState, path: Path) -> list[Any]:
         new: list[Any] | None = None
         for name, node in self.items(state, path):
             index = array_index(name)
@@ -170,7 +170,7 @@ class ObjectNode:
                 new.append(after)
         return old if new is None else new
 
-    def block(self, value: Any, state: State, path: Path, rest: Path) -> None:
+    def block(self, value: Any, state: UpdateState, path: Path, rest: Path) -> None:
         """Notify all descendant leaves, in order, that `value` blocks their paths."""
         for name, node in self.items(state, path + rest):
             node.block(value, state, path, (*rest, name))
@@ -190,7 +190,7 @@ class ArrayNode:
         self._items: list[tuple[str, Node]] | None = None
         self._merged: dict[tuple[str, ...], Node] = {}
 
-    def apply(self, old: Any, state: State, path: Path) -> Any:
+    def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         """Apply the children to the selected elements. Raises BadValue (2) for a non-array."""
         if old is MISSING:
             self.block(old, state, path, ())
@@ -232,7 +232,7 @@ class ArrayNode:
             self._merged[chosen] = merged
         return merged
 
-    def block(self, _value: Any, _state: State, path: Path, rest: Path) -> None:
+    def block(self, _value: Any, _state: UpdateState, path: Path, rest: Path) -> None:
         """Raise BadValue (2), because an array update requires the array to exist."""
         raise MongoError(
             Code.BAD_VALUE,
@@ -289,8 +289,8 @@ def merge(left: Node, right: Node, path: Path) -> Node:
 def _merge_children(left: dict[str, Node], right: dict[str, Node], path: Path) -> dict[str, Node]:
     children = dict(left)
     for name, node in right.items():
-        there = children.get(name)
-        children[name] = node if there is None else merge(there, node, (*path, name))
+        existing = children.get(name)
+        children[name] = node if existing is None else merge(existing, node, (*path, name))
     return children
 
 

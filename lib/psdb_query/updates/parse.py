@@ -10,7 +10,7 @@ from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
 from psdb_query.filters.plain import compile_plain
-from psdb_query.updates.build import Build, is_array_filter
+from psdb_query.updates.context import ParseContext, is_array_filter
 from psdb_query.updates.fields import RenameSource
 from psdb_query.updates.nodes import ArrayNode, ElementTest, Leaf, Node, ObjectNode, Path
 from psdb_query.updates.state import dotted, element_text
@@ -27,14 +27,14 @@ def parse_operators(
             array filter; ConflictingUpdateOperators (40); EmptyFieldName (56); BadValue (2) or
             TypeMismatch (14) for an invalid operand.
     """
-    build = Build(ctx, parse_array_filters(array_filters or [], ctx))
+    context = ParseContext(ctx, parse_array_filters(array_filters or [], ctx))
     root = ObjectNode()
     for name, operand in spec.items():
         modifier = _modifier(name, operand)
         for field, value in operand.items():
-            _add(root, modifier, field, value, build)
-    for identifier in build.tests:
-        if identifier not in build.used:
+            _add(root, modifier, field, value, context)
+    for identifier in context.tests:
+        if identifier not in context.used:
             raise MongoError(
                 Code.FAILED_TO_PARSE,
                 f"The array filter for identifier '{identifier}' was not used in the update "
@@ -60,18 +60,22 @@ def _modifier(name: str, operand: Any) -> Modifier:
     return modifier
 
 
-def _add(root: ObjectNode, modifier: Modifier, field: str, value: Any, build: Build) -> None:
+def _add(
+    root: ObjectNode, modifier: Modifier, field: str, value: Any, context: ParseContext
+) -> None:
     path = split_update_path(field)
     if not modifier.renames:
-        _place(root, path, lambda: modifier.make(field, value, build), build)
+        _insert_leaf(root, path, lambda: modifier.make(field, value, context), context)
         return
-    _place(root, path, RenameSource, build)
+    _insert_leaf(root, path, RenameSource, context)
     if value.__class__ is not str:
         raise MongoError(
             Code.BAD_VALUE,
             f"The 'to' field for $rename must be a string: {element_text(field, value)}",
         )
-    _place(root, split_update_path(value), lambda: modifier.make(field, value, build), build)
+    _insert_leaf(
+        root, split_update_path(value), lambda: modifier.make(field, value, context), context
+    )
 
 
 def split_update_path(field: str) -> Path:
@@ -96,27 +100,27 @@ def split_update_path(field: str) -> Path:
     return path
 
 
-def _place(root: ObjectNode, path: Path, make: Any, build: Build) -> None:
+def _insert_leaf(root: ObjectNode, path: Path, make: Any, context: ParseContext) -> None:
     """Insert a leaf at the end of a path, creating the intermediate nodes."""
     leaf: Leaf = make()
     node: ObjectNode | ArrayNode = root
     for at, part in enumerate(path[:-1]):
-        child = _child(node, _child_name(path, at, build))
+        child = _child(node, _child_name(path, at, context))
         wants_array = is_array_filter(path[at + 1])
         if child is None:
-            child = ArrayNode(build.tests) if wants_array else ObjectNode()
-            _put_child(node, _child_name(path, at, build), child)
+            child = ArrayNode(context.tests) if wants_array else ObjectNode()
+            _put_child(node, _child_name(path, at, context), child)
         elif not isinstance(child, ArrayNode if wants_array else ObjectNode):
             _conflict(path, at + 1)
         assert not isinstance(child, Leaf), part
         node = child
-    last = _child_name(path, len(path) - 1, build)
+    last = _child_name(path, len(path) - 1, context)
     if _child(node, last) is not None:
         _conflict(path, len(path))
     _put_child(node, last, leaf)
 
 
-def _child_name(path: Path, at: int, build: Build) -> str:
+def _child_name(path: Path, at: int, context: ParseContext) -> str:
     """Return the child name for a path component, and validate any array filter identifier."""
     part = path[at]
     if not is_array_filter(part):
@@ -129,12 +133,12 @@ def _child_name(path: Path, at: int, build: Build) -> str:
         )
     identifier = part[2:-1]
     if identifier:
-        if identifier not in build.tests:
+        if identifier not in context.tests:
             raise MongoError(
                 Code.BAD_VALUE,
                 f"No array filter found for identifier '{identifier}' in path '{dotted(path)}'",
             )
-        build.used.add(identifier)
+        context.used.add(identifier)
     return identifier
 
 

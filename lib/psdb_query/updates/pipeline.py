@@ -34,12 +34,12 @@ def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
         ((name, operand),) = spec.items()
         make = STAGES.get(name)
         if make is None:
-            raise _refused(name)
+            raise _stage_error(name)
         stages.append(make(operand, ctx))
     return stages
 
 
-def _refused(name: str) -> MongoError:
+def _stage_error(name: str) -> MongoError:
     from psdb_query.stages.table import STAGES as KNOWN
 
     if name in KNOWN or name.startswith("$_"):
@@ -89,7 +89,7 @@ def _replace_with(spec: Any, ctx: CompileContext) -> Stage:
     return _replacing(spec, "'replacement document' ", ctx)
 
 
-def _replacing(spec: Any, what: str, ctx: CompileContext) -> Stage:
+def _replacing(spec: Any, subject: str, ctx: CompileContext) -> Stage:
     evaluate = compile_expression(spec, ctx).evaluate
 
     def replace(doc: Document, env: Env) -> Document:
@@ -97,7 +97,7 @@ def _replacing(spec: Any, what: str, ctx: CompileContext) -> Stage:
         if new.__class__ is not dict:
             raise MongoError(
                 40228,
-                f"{what}must evaluate to an object, but resulting value was: {value_text(new)}. "
+                f"{subject}must evaluate to an object, but resulting value was: {value_text(new)}. "
                 f"Type of resulting value: '{type_name(new)}'. Input document: {value_text(doc)}",
             )
         result: Document = new
@@ -111,7 +111,7 @@ def _fill(spec: Any, ctx: CompileContext) -> Stage:
 
     windows, values = parse_spec(spec)
     if windows:
-        raise _refused("$_internalSetWindowFields")
+        raise _stage_error("$_internalSetWindowFields")
     return _add_fields(values, ctx)
 
 

@@ -19,7 +19,7 @@ REMOVED: Final = Removed()
 """Returned by an operator in place of a new value to delete the field."""
 
 
-class State:
+class UpdateState:
     """The context of applying one update to one document.
 
     Attributes:

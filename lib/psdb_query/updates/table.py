@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_query.updates import arrays, fields
-from psdb_query.updates.build import Build
+from psdb_query.updates.context import ParseContext
 from psdb_query.updates.nodes import Leaf
 
 
@@ -20,7 +20,7 @@ class Modifier(Struct, frozen=True):
         renames: Whether the operand is a second path.
     """
 
-    make: Callable[[str, Any, Build], Leaf]
+    make: Callable[[str, Any, ParseContext], Leaf]
     renames: bool = False
 
 

@@ -19,7 +19,7 @@ from psdb_query.updates import upserts
 from psdb_query.updates.nodes import Node, ObjectNode, has_positional, in_order, places
 from psdb_query.updates.parse import parse_array_filters, parse_operators
 from psdb_query.updates.pipeline import compile_stages
-from psdb_query.updates.state import State, element_text, immutable_id
+from psdb_query.updates.state import UpdateState, element_text, immutable_id
 
 Kind: TypeAlias = Literal["operators", "pipeline", "replacement"]
 
@@ -100,7 +100,7 @@ class OperatorUpdate(Update):
         self, doc: Document, env: Env, *, position: str | None = None, is_insert: bool = False
     ) -> Document:
         """Apply the operators in MongoDB's path order."""
-        state = State(doc, env, position, is_insert)
+        state = UpdateState(doc, env, position, is_insert)
         new = self._root.apply_fields(doc, state, ())
         if new is doc:
             return doc
@@ -133,13 +133,13 @@ class Replacement(Update):
     ) -> Document:
         if self._dollar_name is not None:
             raise upserts.dollar_error(self._dollar_name, self._dollar_name)
-        return replaced(doc, self._spec)
+        return apply_replacement(doc, self._spec)
 
     def upsert(
         self, filter_: Document | tree.Node, env: Env, new_id: Callable[[], ObjectId]
     ) -> Document:
         """Return the replacement with the filter's `_id`, which must be specified in full."""
-        upserts.check_id_whole(filter_, self._ctx)
+        upserts.check_id_fully_specified(filter_, self._ctx)
         return super().upsert(filter_, env, new_id)
 
 
@@ -177,12 +177,12 @@ class PipelineUpdate(Update):
         if self._constants:
             env = {**env, **self._constants}
         new = doc
-        guarded = len(self._stages) > GUARDED_STAGES
+        checks_expansion = len(self._stages) > GUARDED_STAGES
         for stage in self._stages:
             new = stage(new, env)
-            if guarded:
+            if checks_expansion:
                 check_expanded(new, "The update")
-        return replaced(doc, new)
+        return apply_replacement(doc, new)
 
     def upsert(
         self, filter_: Document | tree.Node, env: Env, new_id: Callable[[], ObjectId]
@@ -243,7 +243,7 @@ def compile_update(
     return Replacement(spec, ctx)
 
 
-def replaced(doc: Document, new: Document) -> Document:
+def apply_replacement(doc: Document, new: Document) -> Document:
     """Return `new` with the `_id` of `doc` as its first field, or `doc` if both are identical.
 
     As in MongoDB, a replacement that omits or moves `_id` counts as a modification. Raises

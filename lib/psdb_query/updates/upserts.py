@@ -39,14 +39,14 @@ def initial_document(
         found[path] = value
     paths = sorted(found)
     parts = [tuple(path.split(".")) for path in paths]
-    _check_apart(paths, parts)
+    _check_no_prefixes(paths, parts)
     doc: Document = {}
     for path, names in zip(paths, parts, strict=True):
         _put(doc, names, found[path])
     return doc
 
 
-def check_id_whole(filter_: Document | tree.Node, ctx: CompileContext) -> None:
+def check_id_fully_specified(filter_: Document | tree.Node, ctx: CompileContext) -> None:
     """Raise NotExactValueField (111) if the filter of a replacement has a path inside `_id`."""
     for path, _value in equalities(filter_, ctx):
         if path.startswith("_id."):
@@ -75,11 +75,11 @@ def _equalities(node: tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any
             yield node.path, first
 
 
-def _not_single(what: str) -> MongoError:
-    return MongoError(Code.NOT_SINGLE_VALUE_FIELD, f"cannot infer query fields to set, {what}")
+def _not_single(reason: str) -> MongoError:
+    return MongoError(Code.NOT_SINGLE_VALUE_FIELD, f"cannot infer query fields to set, {reason}")
 
 
-def _check_apart(paths: list[str], parts: list[Path]) -> None:
+def _check_no_prefixes(paths: list[str], parts: list[Path]) -> None:
     """Reject a path that is a prefix of another one."""
     known = dict(zip(parts, paths, strict=True))
     for names, path in zip(parts, paths, strict=True):

@@ -1,4 +1,4 @@
-"""`$bucket`, `$bucketAuto` with granularities, `$facet`."""
+"""The `$bucket`, `$bucketAuto` and `$facet` stages."""
 
 from __future__ import annotations
 

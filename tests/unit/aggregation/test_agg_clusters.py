@@ -1,7 +1,7 @@
-"""Cases of pipelines on real clusters of one and of three shards; see `agg_cluster`.
+"""The pipeline test cases, run on real clusters of one and three shards; see `agg_cluster`.
 
-`make test` runs a slice of the cases, each on one shard and on three; the soak runs every case
-on every layout.
+`make test` runs a sample of the cases on both layouts. The soak test runs every case on every
+layout.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from unit.aggregation import (
     test_agg_buckets,
     test_agg_group,
     test_agg_joins,
-    test_agg_laws,
     test_agg_output,
-    test_agg_shape,
+    test_agg_properties,
     test_agg_sort,
+    test_agg_transformations,
     test_agg_windows,
 )
 
@@ -32,7 +32,7 @@ Doc = dict[str, Any]
 CASES: list[Case] = [
     *test_agg_buckets.CASES, *test_agg_group.CASES, *test_agg_joins.CASES,
     *test_agg_output.ERRORS, *test_agg_output.NEAREST, *test_agg_output.SOURCE_ERRORS,
-    *test_agg_shape.CASES, *test_agg_sort.CASES, *test_agg_windows.CASES,
+    *test_agg_transformations.CASES, *test_agg_sort.CASES, *test_agg_windows.CASES,
 ]  # fmt: skip
 SLICE = 3
 EXAMPLES = int(os.environ.get("PSDB_PIPELINES", "40"))
@@ -85,11 +85,11 @@ def test_every_case_on_every_layout(clusters: dict[int, Cluster], layout: Layout
     assert unfit == 0
 
 
-@given(test_agg_laws.DOCS, test_agg_laws.PIPELINES, st.sampled_from(LAYOUTS[1:]))
+@given(test_agg_properties.DOCS, test_agg_properties.PIPELINES, st.sampled_from(LAYOUTS[1:]))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_random_pipelines_on_one_and_three_shards(
     clusters: dict[int, Cluster], docs: list[Doc], pipeline: list[Doc], layout: Layout
 ) -> None:
-    one = Case("random", docs, pipeline, [], test_agg_laws.OTHERS)
+    one = Case("random", docs, pipeline, [], test_agg_properties.OTHERS)
     for chosen in (LAYOUTS[0], layout):
         check_random(clusters[chosen.shards], one, chosen)

@@ -1,4 +1,4 @@
-"""`$group` keys and accumulators, `$count`, `$sortByCount`."""
+"""The `$group` stage with its keys and accumulators, `$count` and `$sortByCount`."""
 
 from __future__ import annotations
 

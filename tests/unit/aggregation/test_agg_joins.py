@@ -1,4 +1,4 @@
-"""`$lookup`, `$graphLookup`, `$unionWith`, `$documents`."""
+"""The `$lookup`, `$graphLookup`, `$unionWith` and `$documents` stages."""
 
 from __future__ import annotations
 

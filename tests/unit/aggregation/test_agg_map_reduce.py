@@ -1,4 +1,4 @@
-"""`mapReduce` on one shard and over three gives the same."""
+"""`mapReduce` returns the same results on one shard and on three."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`$merge`, `$out`, `$geoNear`, sources, metadata, and what a server reads of a pipeline."""
+"""`$merge`, `$out`, `$geoNear`, source stages, metadata and the `Pipeline` interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The router's part of a pipeline: joins by index, scripts, spilling, writing, being stopped."""
+"""Pipeline execution on the router: index joins, JavaScript, spilling, writes and interruption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`$sort`, `$limit`, `$skip`, `$sample`, and the form of pipelines."""
+"""The `$sort`, `$limit`, `$skip` and `$sample` stages, and pipeline syntax errors."""
 
 from __future__ import annotations
 

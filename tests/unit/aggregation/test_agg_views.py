@@ -1,4 +1,4 @@
-"""Reads of views, and stages about collections, on one shard and over three."""
+"""Reads from views and collection statistics stages, on one shard and on three."""
 
 from __future__ import annotations
 

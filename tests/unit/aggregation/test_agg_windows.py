@@ -1,4 +1,4 @@
-"""`$setWindowFields`: bounds, accumulators in windows, ranks, series; `$densify` and `$fill`."""
+"""`$setWindowFields` with its window bounds and functions, `$densify` and `$fill`."""
 
 from __future__ import annotations
 

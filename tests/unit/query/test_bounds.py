@@ -1,4 +1,4 @@
-"""Bounds of predicates: their text as `explain` shows it, exactness, and the laws behind them."""
+"""Index bounds: their `explain` format, their exactness and their invariants."""
 
 from __future__ import annotations
 

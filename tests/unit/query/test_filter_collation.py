@@ -1,4 +1,4 @@
-"""Collations: specification, order of strings, and what they change in filters."""
+"""Collations: their specification, string ordering and effect on filters."""
 
 from __future__ import annotations
 

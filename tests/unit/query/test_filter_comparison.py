@@ -1,4 +1,7 @@
-"""Comparison operators against every type of value: (operator, operand, names that match)."""
+"""Comparison operators on every BSON type.
+
+Each case is (operator, operand, names of the matching values).
+"""
 
 from __future__ import annotations
 

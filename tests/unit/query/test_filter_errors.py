@@ -1,4 +1,4 @@
-"""Filters that MongoDB refuses: (manual page, filter, code, message)."""
+"""Filters that MongoDB rejects. Each case is (manual page, filter, code, message)."""
 
 from __future__ import annotations
 

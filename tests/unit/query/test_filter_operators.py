@@ -1,4 +1,7 @@
-"""Operators other than comparisons: (manual page, filter, names of the values that match)."""
+"""Query operators other than comparisons.
+
+Each case is (manual page, filter, names of the matching values).
+"""
 
 from __future__ import annotations
 

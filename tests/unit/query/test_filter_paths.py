@@ -1,4 +1,7 @@
-"""Paths through documents and arrays, `$elemMatch`, positions: (manual page, docs, filter, ids)."""
+"""Path traversal through documents and arrays, `$elemMatch` and array indexes.
+
+Each case is (manual page, documents, filter, matching ids).
+"""
 
 from __future__ import annotations
 

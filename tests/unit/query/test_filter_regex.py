@@ -1,4 +1,7 @@
-"""Regular expressions: PCRE's syntax, limits, prefixes: (pattern, options, text, match or None)."""
+"""Regular expressions: PCRE syntax, limits and literal prefixes.
+
+Each case is (pattern, options, text, expected match or None).
+"""
 
 from __future__ import annotations
 

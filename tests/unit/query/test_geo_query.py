@@ -1,4 +1,4 @@
-"""Geospatial conditions: (manual page, values of `a`, filter, ids that match)."""
+"""Geospatial conditions. Each case is (manual page, values of `a`, filter, matching ids)."""
 
 from __future__ import annotations
 

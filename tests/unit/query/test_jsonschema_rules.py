@@ -1,4 +1,4 @@
-"""`$jsonSchema`: (keyword, values of `a`, schema of `a`, ids that keep it)."""
+"""`$jsonSchema` keywords. Each case is (keyword, values of `a`, schema of `a`, valid ids)."""
 
 from __future__ import annotations
 

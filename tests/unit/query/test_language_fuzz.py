@@ -1,4 +1,4 @@
-"""Statements about every operator: each ends in a result or in an error that a client may see."""
+"""Fuzz test of all operators: every statement returns a result or a client-facing error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Projections of `find`: (manual page, document, projection, result or error)."""
+"""Projections of `find`. Each case is (manual page, document, projection, result or error)."""
 
 from __future__ import annotations
 

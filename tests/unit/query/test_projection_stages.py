@@ -1,4 +1,7 @@
-"""`$project`, `$addFields`/`$set` and `$unset`: (manual page, document, operand, result)."""
+"""`$project`, `$addFields`, `$set` and `$unset`.
+
+Each case is (manual page, document, specification, result).
+"""
 
 from __future__ import annotations
 

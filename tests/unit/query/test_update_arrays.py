@@ -1,4 +1,4 @@
-"""Array modifiers: `$push`, `$addToSet`, `$pull`, `$pullAll`, `$pop`."""
+"""The array update operators: `$push`, `$addToSet`, `$pull`, `$pullAll` and `$pop`."""
 
 from __future__ import annotations
 

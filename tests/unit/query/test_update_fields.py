@@ -1,4 +1,4 @@
-"""Field modifiers: `$set`, `$unset`, `$inc`, `$mul`, `$min`, `$max`, `$rename`, dates, `$bit`."""
+"""The field update operators, such as `$set`, `$unset`, `$inc`, `$min`, `$rename` and `$bit`."""
 
 from __future__ import annotations
 

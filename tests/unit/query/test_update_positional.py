@@ -1,4 +1,4 @@
-"""`$`, `$[]`, `$[identifier]` with array filters, and the conflicts between paths."""
+"""The positional operators `$`, `$[]` and `$[identifier]`, array filters and path conflicts."""
 
 from __future__ import annotations
 

@@ -236,7 +236,7 @@ def test_a_covering_leaves_nothing_out_and_is_not_much_larger(radius: float) -> 
         spans = [span_of(cell) for cell in cover_cap(cap)]
         assert len(spans) <= 24
         for _ in range(50):
-            near = sphere.unit(sphere.blend(
+            near = sphere.unit(sphere.linear_combination(
                 cap.centre, 1, random_point(chance), chance.uniform(-1, 1) * radius))  # fmt: skip
             if sphere.angle(cap.centre, near) <= radius:
                 number = number_of(leaf_of(near))

@@ -1,4 +1,4 @@
-"""Documented behaviours of query operators: what matches, and what is refused."""
+"""Documented behavior of the query operators: matches and errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of pipelines: the optimiser, the split over shards and spilling change no result."""
+"""Property tests: optimization, sharding and spilling do not change a pipeline's result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of updates: inputs stay as they are, some updates are idempotent, none ends in a crash."""
+"""Property tests of updates: immutability of inputs, idempotence and absence of crashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documented behaviours of updates, operator by operator: results, no-ops, conflicts, upserts."""
+"""Documented behavior of each update operator: results, no-ops, conflicts and upserts."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def foreign_keys(
     return found
 
 
-class _Found(dict[Any, Batch]):
+class _SearchCache(dict[Any, Batch]):
     """A cache of search results that fills itself on a miss."""
 
     __slots__ = ("_table",)
@@ -60,18 +60,18 @@ class _Found(dict[Any, Batch]):
 class HashTable:
     """Documents indexed by join key, in insertion order."""
 
-    __slots__ = ("_collation", "_found", "_parts", "_positions", "documents")
+    __slots__ = ("_cache", "_collation", "_parts", "_positions", "documents")
 
     def __init__(self, path: str, collation: Collation | None) -> None:
         self._parts = paths.split(path)
         self._collation = collation
         self._positions: dict[Any, list[int]] = {}
-        self._found = _Found(self)
+        self._cache = _SearchCache(self)
         self.documents: Batch = []
 
     def add(self, batch: Batch) -> None:
         positions = self._positions
-        self._found.clear()
+        self._cache.clear()
         for at, doc in enumerate(batch, len(self.documents)):
             for key in foreign_keys(doc, self._parts, self._collation):
                 found = positions.get(key)
@@ -83,11 +83,11 @@ class HashTable:
 
     def find_one(self, key: Any) -> Batch:
         """Return the documents with a key. The list is shared and must not be modified."""
-        return self._found[key]
+        return self._cache[key]
 
     def find_each(self, keys: list[Any]) -> list[Batch]:
         """Return the result of `find_one` for each key."""
-        return list(map(self._found.__getitem__, keys))
+        return list(map(self._cache.__getitem__, keys))
 
     def search(self, key: Any) -> Batch:
         """Return the documents with a key in a new list."""

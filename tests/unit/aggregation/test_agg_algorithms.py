@@ -1,4 +1,4 @@
-"""Sorting, sums, windows and memory: laws of the parts that pipelines are made of."""
+"""Property tests of the algorithms behind stages: sorting, sums, windows and memory limits."""
 
 from __future__ import annotations
 

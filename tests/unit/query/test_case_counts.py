@@ -1,4 +1,4 @@
-"""How many cases with documented results there are."""
+"""Minimum numbers of table-driven cases, so that tables cannot be dropped unnoticed."""
 
 from __future__ import annotations
 

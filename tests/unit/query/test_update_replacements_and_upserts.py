@@ -1,4 +1,4 @@
-"""Replacement documents, pipelines as updates, and upserts."""
+"""Replacement updates, pipeline-style updates and upserts."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ _VALUES_MAX: Final = 10
 """The maximum length of `consideredValues`."""
 
 
-class _Case(Struct, frozen=True):
+class _Subject(Struct, frozen=True):
     """The document being explained, with the context for evaluating conditions on it."""
 
     document: Document
@@ -41,7 +41,7 @@ class _Case(Struct, frozen=True):
 
 def explain_failure(node: tree.Node, document: Document, env: Env, ctx: CompileContext) -> Document:
     """Return `{failingDocumentId, details}`. The tree must be parsed with `literal=True`."""
-    details = _describe(node, _Case(document, env, ctx), inverted=False)
+    details = _describe(node, _Subject(document, env, ctx), inverted=False)
     found = {"failingDocumentId": document.get("_id"), "details": details}
     try:
         if len(bson_codec.encode(found)) <= _BYTES_MAX:
@@ -66,62 +66,62 @@ def _without_values(value: Any) -> Any:
     return value
 
 
-def _describe(node: tree.Node, case: _Case, *, inverted: bool) -> Document:
+def _describe(node: tree.Node, subject: _Subject, *, inverted: bool) -> Document:
     """Explain why a node fails or, if `inverted`, why it matches."""
     writer = _WRITERS.get(type(node))
     if writer is not None:
-        return writer(node, case, inverted)
-    return _describe_leaf(node, case, inverted=inverted)
+        return writer(node, subject, inverted)
+    return _describe_leaf(node, subject, inverted=inverted)
 
 
-def _clauses(children: tuple[tree.Node, ...], case: _Case, *, wanted: bool) -> list[Document]:
+def _clauses(children: tuple[tree.Node, ...], subject: _Subject, *, wanted: bool) -> list[Document]:
     """Explain the children whose result equals `wanted`, with their indexes."""
     return [
-        {"index": index, "details": _describe(child, case, inverted=wanted)}
+        {"index": index, "details": _describe(child, subject, inverted=wanted)}
         for index, child in enumerate(children)
-        if _outcome(child, case, wanted=wanted) is wanted
+        if _outcome(child, subject, wanted=wanted) is wanted
     ]
 
 
-def _outcome(node: tree.Node, case: _Case, *, wanted: bool) -> bool:
+def _outcome(node: tree.Node, subject: _Subject, *, wanted: bool) -> bool:
     """Evaluate a node. An error counts as `wanted`, so that it appears in the details."""
     try:
-        return case.holds(node)
+        return subject.holds(node)
     except MongoError:
         return wanted
 
 
-def _write_and(node: tree.And, case: _Case, inverted: bool) -> Document:
+def _write_and(node: tree.And, subject: _Subject, inverted: bool) -> Document:
     if node.all_of is not None:
-        return _write_all(*node.all_of, case, inverted=inverted)
+        return _write_all(*node.all_of, subject, inverted=inverted)
     field = "clausesSatisfied" if inverted else "clausesNotSatisfied"
-    return {"operatorName": "$and", field: _clauses(node.children, case, wanted=inverted)}
+    return {"operatorName": "$and", field: _clauses(node.children, subject, wanted=inverted)}
 
 
-def _write_all(path: str, values: list[Any], case: _Case, *, inverted: bool) -> Document:
+def _write_all(path: str, values: list[Any], subject: _Subject, *, inverted: bool) -> Document:
     out: Document = {"operatorName": "$all", "specifiedAs": {path: {"$all": values}}}
     if not values:
         return {**out, "reason": "expression always evaluates to false"}
-    found = _values_at(path, case.document, elements=False)
+    found = _values_at(path, subject.document, elements=False)
     if found is None or all(value is MISSING for value in found):
         return {**out, "reason": "field was missing"}
     not_ = "" if inverted else "not "
     out["reason"] = f"array did {not_}contain all specified values"
-    return out | _shown([value for value in found if value is not MISSING])
+    return out | _considered_values([value for value in found if value is not MISSING])
 
 
-def _write_or(node: tree.Or, case: _Case, inverted: bool) -> Document:
+def _write_or(node: tree.Or, subject: _Subject, inverted: bool) -> Document:
     field = "clausesSatisfied" if inverted else "clausesNotSatisfied"
-    return {"operatorName": "$or", field: _clauses(node.children, case, wanted=inverted)}
+    return {"operatorName": "$or", field: _clauses(node.children, subject, wanted=inverted)}
 
 
-def _write_nor(node: tree.Nor, case: _Case, inverted: bool) -> Document:
+def _write_nor(node: tree.Nor, subject: _Subject, inverted: bool) -> Document:
     field = "clausesNotSatisfied" if inverted else "clausesSatisfied"
-    return {"operatorName": "$nor", field: _clauses(node.children, case, wanted=not inverted)}
+    return {"operatorName": "$nor", field: _clauses(node.children, subject, wanted=not inverted)}
 
 
-def _write_not(node: tree.Not, case: _Case, inverted: bool) -> Document:
-    details = _describe(node.child, case, inverted=not inverted)
+def _write_not(node: tree.Not, subject: _Subject, inverted: bool) -> Document:
+    details = _describe(node.child, subject, inverted=not inverted)
     if node.written == "$not":
         return {"operatorName": "$not", "details": details}
     assert isinstance(node.child, (tree.Compare, tree.Exists, tree.In))
@@ -135,7 +135,7 @@ def _write_not(node: tree.Not, case: _Case, inverted: bool) -> Document:
     }
 
 
-def _write_always(node: tree.Always, _case: _Case, _inverted: bool) -> Document:
+def _write_always(node: tree.Always, _case: _Subject, _inverted: bool) -> Document:
     name = "$alwaysTrue" if node.value else "$alwaysFalse"
     answer = "true" if node.value else "false"
     return {
@@ -145,10 +145,10 @@ def _write_always(node: tree.Always, _case: _Case, _inverted: bool) -> Document:
     }
 
 
-def _write_expr(node: tree.ExprNode, case: _Case, inverted: bool) -> Document:
+def _write_expr(node: tree.ExprNode, subject: _Subject, inverted: bool) -> Document:
     out: Document = {"operatorName": "$expr", "specifiedAs": {"$expr": node.spec}}
     try:
-        result = node.expression.evaluate(case.document, case.env)
+        result = node.expression.evaluate(subject.document, subject.env)
     except MongoError as error:
         return {
             **out,
@@ -160,7 +160,7 @@ def _write_expr(node: tree.ExprNode, case: _Case, inverted: bool) -> Document:
     return out
 
 
-def _write_sample_rate(node: tree.SampleRate, _case: _Case, inverted: bool) -> Document:
+def _write_sample_rate(node: tree.SampleRate, _case: _Subject, inverted: bool) -> Document:
     return {
         "operatorName": "$sampleRate",
         "specifiedAs": {"$sampleRate": node.rate},
@@ -169,21 +169,21 @@ def _write_sample_rate(node: tree.SampleRate, _case: _Case, inverted: bool) -> D
     }
 
 
-def _write_json_schema(node: tree.JsonSchema, case: _Case, inverted: bool) -> Document:
+def _write_json_schema(node: tree.JsonSchema, subject: _Subject, inverted: bool) -> Document:
     if inverted:
         return {"operatorName": "$jsonSchema", "reason": "schema matched"}
-    if node.schema.stated is not None and node.schema.stated != _OBJECT:
+    if node.schema.declared_type is not None and node.schema.declared_type != _OBJECT:
         return {
             "operatorName": "$jsonSchema",
             "specifiedAs": {"$jsonSchema": node.spec},
             "reason": "expression always evaluates to false",
         }
-    return node.schema.explain(case.document)
+    return node.schema.explain(subject.document)
 
 
 _OBJECT: Final = 3
 
-_Writer: TypeAlias = Callable[[Any, _Case, bool], Document]
+_Writer: TypeAlias = Callable[[Any, _Subject, bool], Document]
 _WRITERS: Final[dict[type, _Writer]] = {
     tree.Always: _write_always,
     tree.And: _write_and,
@@ -199,63 +199,63 @@ _WRITERS: Final[dict[type, _Writer]] = {
 # Conditions on a path
 
 
-class _Words(Struct, frozen=True):
+class _Reasons(Struct, frozen=True):
     """An operator's `reason` texts for failure and success, and the types that it expects."""
 
     failed: str
-    held: str
+    matched: str
     expected: tuple[str, ...] = ()
 
 
 _NUMBER_NAMES: Final = ("decimal", "double", "int", "long")
-_ELEM_MATCH: Final = _Words(
+_ELEM_MATCH: Final = _Reasons(
     "array did not satisfy the child predicate", "array did satisfy the child predicate", ("array",)
 )
 _GEOMETRY: Final = ("array", "object")
 
-_WORDS: Final[dict[type, _Words]] = {
-    tree.Bits: _Words(
+_REASONS: Final[dict[type, _Reasons]] = {
+    tree.Bits: _Reasons(
         "bitwise operator failed to match",
         "bitwise operator matched successfully",
         ("binData", *_NUMBER_NAMES),
     ),
-    tree.Compare: _Words("comparison failed", "comparison succeeded"),
+    tree.Compare: _Reasons("comparison failed", "comparison succeeded"),
     tree.ElemMatchObject: _ELEM_MATCH,
     tree.ElemMatchValue: _ELEM_MATCH,
-    tree.Exists: _Words("path does not exist", "path does exist"),
-    tree.GeoIntersects: _Words(
+    tree.Exists: _Reasons("path does not exist", "path does exist"),
+    tree.GeoIntersects: _Reasons(
         "none of considered geometries intersected the expression’s geometry",
         "at least one of considered geometries intersected the expression’s geometry",
         _GEOMETRY,
     ),
-    tree.GeoWithin: _Words(
+    tree.GeoWithin: _Reasons(
         "none of considered geometries was contained within the expression’s geometry",
         "at least one of considered geometries was contained within the expression’s geometry",
         _GEOMETRY,
     ),
-    tree.In: _Words("no matching value found in array", "matching value found in array"),
-    tree.Mod: _Words(
+    tree.In: _Reasons("no matching value found in array", "matching value found in array"),
+    tree.Mod: _Reasons(
         "$mod did not evaluate to expected remainder",
         "$mod did evaluate to expected remainder",
         _NUMBER_NAMES,
     ),
-    tree.Regex: _Words(
+    tree.Regex: _Reasons(
         "regular expression did not match",
         "regular expression did match",
         ("regex", "string", "symbol"),
     ),
-    tree.Size: _Words(
+    tree.Size: _Reasons(
         "array length was not equal to given size",
         "array length was equal to given size",
         ("array",),
     ),
-    tree.Type: _Words("type did not match", "type did match"),
+    tree.Type: _Reasons("type did not match", "type did match"),
 }
 
 
-def _describe_leaf(node: Any, case: _Case, *, inverted: bool) -> Document:
-    words = _WORDS.get(type(node))
-    if words is None:
+def _describe_leaf(node: Any, subject: _Subject, *, inverted: bool) -> Document:
+    reasons = _REASONS.get(type(node))
+    if reasons is None:
         name = f"${type(node).__name__.lower()}"
         return {"operatorName": name, "reason": "expression did not match"}
     operand = _OPERANDS[type(node)](node)
@@ -263,28 +263,28 @@ def _describe_leaf(node: Any, case: _Case, *, inverted: bool) -> Document:
     specified = {node.path: _implicit_operand(node) if implicit else operand}
     out: Document = {"operatorName": next(iter(operand)), "specifiedAs": specified}
     if isinstance(node, tree.Exists):
-        return {**out, "reason": words.held if inverted else words.failed}
-    found = _values_at(node.path, case.document, elements=looks_at_elements(node))
+        return {**out, "reason": reasons.matched if inverted else reasons.failed}
+    found = _values_at(node.path, subject.document, elements=looks_at_elements(node))
     if found is None or (found and all(value is MISSING for value in found)):
         return {**out, "reason": "field was missing"}
     present = [value for value in found if value is not MISSING]
     types = sorted({type_name(value) for value in present})
-    if words.expected and types and not inverted and not set(types) & set(words.expected):
+    if reasons.expected and types and not inverted and not set(types) & set(reasons.expected):
         out["reason"] = "type did not match"
-        out |= _shown_types(types)
-        many = len(words.expected) > 1
+        out |= _considered_types(types)
+        many = len(reasons.expected) > 1
         out["expectedTypes" if many else "expectedType"] = (
-            list(words.expected) if many else words.expected[0]
+            list(reasons.expected) if many else reasons.expected[0]
         )
-        return out | _shown(present)
-    out["reason"] = words.held if inverted else words.failed
-    out |= _shown(present)
+        return out | _considered_values(present)
+    out["reason"] = reasons.matched if inverted else reasons.failed
+    out |= _considered_values(present)
     if isinstance(node, tree.Type):
-        out |= _shown_types(types)
+        out |= _considered_types(types)
     return out
 
 
-def _shown(values: list[Any]) -> Document:
+def _considered_values(values: list[Any]) -> Document:
     if len(values) == 1:
         return {"consideredValue": values[0]}
     if len(values) <= _VALUES_MAX:
@@ -292,7 +292,7 @@ def _shown(values: list[Any]) -> Document:
     return {"consideredValues": values[:_VALUES_MAX], "consideredValuesTruncated": True}
 
 
-def _shown_types(types: list[str]) -> Document:
+def _considered_types(types: list[str]) -> Document:
     if not types:
         return {}
     return {"consideredType": types[0]} if len(types) == 1 else {"consideredTypes": types}

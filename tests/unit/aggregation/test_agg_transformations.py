@@ -1,4 +1,4 @@
-"""`$match`, `$project`, `$addFields`, `$unset`, `$replaceRoot`, `$redact`, `$unwind`."""
+"""Per-document stages: `$match`, the projection stages, `$redact` and `$unwind`."""
 
 from __future__ import annotations
 

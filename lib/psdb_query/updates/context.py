@@ -9,7 +9,7 @@ from psdb_query.updates.nodes import ElementTest
 
 
 @dataclass(slots=True)
-class Build:
+class ParseContext:
     """The state of parsing one operator-style update.
 
     Attributes:

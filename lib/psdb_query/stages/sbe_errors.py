@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-ROWS: Final = (
+SBE_ERRORS: Final = (
     (2, "$divide", 4848401, "can't {name} by zero"),
     (9, "$dateAdd $dateSubtract", 7157906, "{name} expects a valid time unit"),
     (9, "$dateDiff", 7157924, "{name} parameter 'unit' must be a valid time unit"),

@@ -23,9 +23,9 @@ from psdb_query.stages.lookup import LookupStage
 from psdb_query.stages.match import MatchStage
 from psdb_query.stages.model import Stage
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.slot_errors import ROWS
+from psdb_query.stages.sbe_errors import SBE_ERRORS
 
-_ELSEWHERE: Final = frozenset(
+_CLASSIC_ONLY_EXPRESSIONS: Final = frozenset(
     (
         "$allElementsTrue", "$arrayElemAt", "$avg", "$binarySize", "$bitAnd", "$bitNot", "$bitOr",
         "$bitXor", "$convert", "$filter", "$first", "$firstN", "$function", "$getField", "$in",
@@ -38,21 +38,21 @@ _ELSEWHERE: Final = frozenset(
     )
 )  # fmt: skip
 """Expressions that SBE does not support. A `$group` that uses one runs in the classic engine."""
-_ACCUMULATORS_ELSEWHERE: Final = frozenset(("$accumulator", "$median", "$percentile"))
-_FILTERS_ELSEWHERE: Final = (
+_CLASSIC_ONLY_ACCUMULATORS: Final = frozenset(("$accumulator", "$median", "$percentile"))
+_CLASSIC_ONLY_FILTERS: Final = (
     tree.Bits, tree.GeoIntersects, tree.GeoWithin, tree.JsonSchema, tree.Near, tree.Where,
 )  # fmt: skip
-_PLANNED: Final = ("$match", "$sort", "$skip", "$limit", "$project")
+_QUERY_PLAN_STAGES: Final = ("$match", "$sort", "$skip", "$limit", "$project")
 """The stages that may precede the first `$group`: in this order, each any number of times."""
 _N_CODES: Final = frozenset((31109, 5787902, 5787903, 5787908))
-_ENDS: Final = (", found", ", but ", "; value")
+_VALUE_MARKERS: Final = (", found", ", but ", "; value")
 
 
-def mark(stages: list[Stage]) -> None:
+def emulate(stages: list[Stage]) -> None:
     """Make the `$group` stages that MongoDB would run in SBE behave as they do there."""
     if not any(isinstance(stage, GroupStage) for stage in stages):
         return
-    at = _planned(stages)
+    at = _query_plan_length(stages)
     if at is None:
         return
     while at < len(stages):
@@ -61,18 +61,18 @@ def mark(stages: list[Stage]) -> None:
         if isinstance(stage, LookupStage):
             if stage.pipeline is not None or stage.unwind is not None:
                 return
-        elif not isinstance(stage, GroupStage) or not _is_here(stage):
+        elif not isinstance(stage, GroupStage) or not _supports_group(stage):
             return
         else:
-            stage.translate = _translator(stage)
-            behind = stages[at] if at < len(stages) else None
-            if behind is not None and not isinstance(behind, GroupStage):
-                stage.hand_over = _hand_over
+            stage.translate_error = _translator(stage)
+            successor = stages[at] if at < len(stages) else None
+            if successor is not None and not isinstance(successor, GroupStage):
+                stage.convert_output = _convert_batch
 
 
-def _planned(stages: list[Stage]) -> int | None:
+def _query_plan_length(stages: list[Stage]) -> int | None:
     """Return the position of the first stage after the query plan, or None if SBE is not used."""
-    kinds = iter(_PLANNED)
+    kinds = iter(_QUERY_PLAN_STAGES)
     kind = next(kinds)
     for at, stage in enumerate(stages):
         while stage.name != kind:
@@ -80,35 +80,40 @@ def _planned(stages: list[Stage]) -> int | None:
             if following is None:
                 return at
             kind = following
-        if isinstance(stage, MatchStage) and not _filters_here(stage.filter):
+        if isinstance(stage, MatchStage) and not _supports_filter(stage.filter):
             return None
-        if stage.name == "$project" and not stage.closed:
+        if stage.name == "$project" and not stage.reads_exhaustive:
             return None
     return None
 
 
-def _filters_here(filter_: Filter) -> bool:
+def _supports_filter(filter_: Filter) -> bool:
     if len(filter_.spec) == 1 and type(filter_.spec.get("_id", {})) is not dict:
         return False  # MongoDB's fast path for `_id` lookups does not use SBE
-    return not any(isinstance(node, _FILTERS_ELSEWHERE) for node in walk(filter_.tree))
+    return not any(isinstance(node, _CLASSIC_ONLY_FILTERS) for node in walk(filter_.tree))
 
 
-def _is_here(stage: GroupStage) -> bool:
+def _supports_group(stage: GroupStage) -> bool:
     names = {accumulator.name for accumulator in stage.accumulators.values()}
-    return names.isdisjoint(_ACCUMULATORS_ELSEWHERE) and _ELSEWHERE.isdisjoint(_operators(stage))
+    return names.isdisjoint(_CLASSIC_ONLY_ACCUMULATORS) and _CLASSIC_ONLY_EXPRESSIONS.isdisjoint(
+        _operators(stage)
+    )
 
 
 def _operators(stage: GroupStage) -> Iterator[str]:
     """Yield the names of all operators in a group's expressions."""
-    left = [stage.key.spec, *(one.argument for one in stage.accumulators.values())]
-    while left:
-        value = left.pop()
+    pending = [
+        stage.key.spec,
+        *(accumulator.argument for accumulator in stage.accumulators.values()),
+    ]
+    while pending:
+        value = pending.pop()
         if type(value) is dict:
             yield from (name for name in value if name.startswith("$"))
             if "$literal" not in value:
-                left += value.values()
+                pending += value.values()
         elif type(value) is list:
-            left += value
+            pending += value
 
 
 def _translator(stage: GroupStage) -> Callable[[MongoError], MongoError]:
@@ -119,30 +124,36 @@ def _translator(stage: GroupStage) -> Callable[[MongoError], MongoError]:
             )
         if error.code == 40400:
             return MongoError(5911200, "$mergeObjects only supports objects")
-        there = set(_operators(stage))
-        for elsewhere, operators, code, message in ROWS:
-            if elsewhere == error.code:
-                name = next((one for one in operators.split() if one in there), None)
+        used = set(_operators(stage))
+        for classic_code, operators, code, message in SBE_ERRORS:
+            if classic_code == error.code:
+                name = next((operator for operator in operators.split() if operator in used), None)
                 if name is not None:
-                    text = message.format(name=name, plain=name[1:], text=_beginning(error.message))
+                    text = message.format(
+                        name=name, plain=name[1:], text=_strip_value(error.message)
+                    )
                     return MongoError(code, text)
         return error
 
     return translate
 
 
-def _beginning(message: str) -> str:
+def _strip_value(message: str) -> str:
     """Return an error message without the trailing description of the offending value."""
-    return message[: min((at for end in _ENDS if (at := message.find(end)) >= 0), default=None)]
+    return message[
+        : min((at for end in _VALUE_MARKERS if (at := message.find(end)) >= 0), default=None)
+    ]
 
 
-_CHANGED: Final = frozenset((Code, MaxKey, MinKey))
+_CONVERTED_TYPES: Final = frozenset((Code, MaxKey, MinKey))
 
 
-def _hand_over(batch: Batch) -> Batch:
+def _convert_batch(batch: Batch) -> Batch:
     """Convert values as SBE does when it passes groups to a classic stage."""
     return [
-        doc if _CHANGED.isdisjoint(_kinds(doc)) else {n: _handed_over(v) for n, v in doc.items()}
+        doc
+        if _CONVERTED_TYPES.isdisjoint(_kinds(doc))
+        else {n: _convert_value(v) for n, v in doc.items()}
         for doc in batch
     ]
 
@@ -154,9 +165,9 @@ def _kinds(doc: Document) -> Iterator[type]:
         yield type(value)
 
 
-def _handed_over(value: Any) -> Any:
+def _convert_value(value: Any) -> Any:
     if type(value) is MinKey or type(value) is MaxKey:
         return {"": value}
     if type(value) is Code:
         return str(value) if value.scope is None else value
-    return [_handed_over(item) for item in value] if type(value) is list else value
+    return [_convert_value(item) for item in value] if type(value) is list else value

@@ -1,4 +1,4 @@
-"""`errInfo` of documents that fail a validator: (validator, document, details)."""
+"""The `errInfo` of document validation errors. Each case is (validator, document, details)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laws of filters and projections, and what becomes of anything that is thrown at them."""
+"""Property tests of filters and projections, including arbitrary invalid input."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The manual's ZIP code tutorial on real ZIP records, against plain Python.
+"""The MongoDB manual's ZIP code tutorial on real records, checked against plain Python.
 
-The records have no population: the tests take a number made of the code itself in its place.
+The records have no population field, so the tests derive a substitute from the ZIP code.
 """
 
 from __future__ import annotations
