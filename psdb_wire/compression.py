@@ -25,7 +25,7 @@ _ZLIB_LEVEL: Final = 6
 _ZSTD_LEVEL: Final = 6
 
 
-def _bad(message: str) -> MongoError:
+def _protocol_error(message: str) -> MongoError:
     return MongoError(Code.PROTOCOL_ERROR, message)
 
 
@@ -38,10 +38,10 @@ def _inflate_snappy(data: bytes, size: int) -> bytes:
 
     try:
         if cramjam.snappy.decompress_raw_len(data) != size:
-            raise _bad("snappy data declares another size than its message")
+            raise _protocol_error("snappy data declares another size than its message")
         return bytes(cramjam.snappy.decompress_raw(data))
     except cramjam.DecompressionError as error:
-        raise _bad("malformed snappy data in a compressed message") from error
+        raise _protocol_error("malformed snappy data in a compressed message") from error
 
 
 def _inflate_zlib(data: bytes, size: int) -> bytes:
@@ -52,9 +52,9 @@ def _inflate_zlib(data: bytes, size: int) -> bytes:
         # Allow one extra byte, which is enough to detect oversized data.
         result = inflater.decompress(data, size + 1)
     except zlib.error as error:
-        raise _bad("malformed zlib data in a compressed message") from error
+        raise _protocol_error("malformed zlib data in a compressed message") from error
     if not inflater.eof or inflater.unused_data:
-        raise _bad("zlib data does not end where its message does")
+        raise _protocol_error("zlib data does not end where its message does")
     return result
 
 
@@ -64,11 +64,11 @@ def _inflate_zstd(data: bytes, size: int) -> bytes:
     try:
         # The one-shot API trusts the size in the zstd frame, so check that first.
         if zstandard.frame_content_size(data) not in {-1, size}:
-            raise _bad("zstd data declares another size than its message")
+            raise _protocol_error("zstd data declares another size than its message")
         inflater = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX)
         return inflater.decompress(data, max_output_size=size, allow_extra_data=False)
     except zstandard.ZstdError as error:
-        raise _bad("malformed zstd data in a compressed message") from error
+        raise _protocol_error("malformed zstd data in a compressed message") from error
 
 
 def _deflate_noop(data: bytes) -> bytes:
@@ -139,7 +139,7 @@ def check_compressible(body: bytes) -> None:
     end = body.find(b"\0", 5)
     name = body[5:end].lower() if end > 0 else b""
     if name in NEVER_COMPRESSED:
-        raise _bad(f"the command {name.decode()} must not be compressed")
+        raise _protocol_error(f"the command {name.decode()} must not be compressed")
 
 
 def negotiate(client_list: Iterable[Any], enabled: Collection[str]) -> list[str]:
@@ -160,20 +160,20 @@ def decompress(
     Raises ProtocolError (17) if the message is malformed or its declared size is wrong.
     """
     if len(raw) < _HEAD.size:
-        raise _bad("compressed message is cut short")
+        raise _protocol_error("compressed message is cut short")
     length, request_id, response_to, opcode, original, size, number = _HEAD.unpack_from(raw)
     if length != len(raw) or opcode != OP_COMPRESSED:
-        raise _bad("not a whole compressed message")
+        raise _protocol_error("not a whole compressed message")
     name = _NAMES.get(number)
     if name is None or name not in allowed:
-        raise _bad(f"compressor {number} was not negotiated on this connection")
+        raise _protocol_error(f"compressor {number} was not negotiated on this connection")
     if original == OP_COMPRESSED:
-        raise _bad("compressed message within a compressed message")
+        raise _protocol_error("compressed message within a compressed message")
     if size < 0 or size > limit - HEADER_BYTES:
-        raise _bad(f"uncompressed size {size} of a compressed message is out of range")
+        raise _protocol_error(f"uncompressed size {size} of a compressed message is out of range")
     inner = COMPRESSORS[name].inflate(raw[_HEAD.size :], size)
     if len(inner) != size:
-        raise _bad("compressed message has another size than it declares")
+        raise _protocol_error("compressed message has another size than it declares")
     return _HEADER.pack(HEADER_BYTES + size, request_id, response_to, original) + inner, name
 
 

@@ -46,9 +46,9 @@ def addresses(host: str) -> list[str]:
     return host.rpartition("/")[2].lower().split(",")
 
 
-def is_same_set(one: str, other: str) -> bool:
+def is_same_set(first: str, second: str) -> bool:
     """Return whether two host strings name the same set and members, in any order."""
-    return set_name(one) == set_name(other) and set(addresses(one)) == set(addresses(other))
+    return set_name(first) == set_name(second) and set(addresses(first)) == set(addresses(second))
 
 
 class Connectors(Generic[PeerT]):
@@ -65,13 +65,13 @@ class Connectors(Generic[PeerT]):
     def to(self, host: str) -> PeerT:
         """Return the client for a host string, creating it if necessary."""
         found = self._known.setdefault(set_name(host) or host, [])
-        for way in found:
-            if way.leads_to(host):
-                return way
-        made = self._connect(host)
-        found.append(made)
-        return made
+        for client in found:
+            if client.leads_to(host):
+                return client
+        client = self._connect(host)
+        found.append(client)
+        return client
 
     def all(self) -> list[PeerT]:
         """Return all clients, sorted by name."""
-        return [way for _name, ways in sorted(self._known.items()) for way in ways]
+        return [client for _name, clients in sorted(self._known.items()) for client in clients]

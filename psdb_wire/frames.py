@@ -133,7 +133,7 @@ class FrameReader:
         if self._chunks:
             position = self._complete(data, messages)
         try:
-            self._cut(data, position, messages)
+            self._split(data, position, messages)
         except MongoError as error:
             self.error = error
             if not messages:
@@ -146,7 +146,7 @@ class FrameReader:
             # The buffer holds less than a header: join it with the new bytes and start over.
             return self._restart(data, messages)
         if len(data) < self._missing:
-            self._hold(data)
+            self._buffer(data)
             self._missing -= len(data)
             return len(data)
         end = self._missing
@@ -157,10 +157,10 @@ class FrameReader:
         return end
 
     def _restart(self, data: bytes, messages: list[bytes]) -> int:
-        held = b"".join(self._chunks)
+        buffered = b"".join(self._chunks)
         self._chunks.clear()
-        needed = HEADER_BYTES - len(held)
-        head = held + data[:needed]
+        needed = HEADER_BYTES - len(buffered)
+        head = buffered + data[:needed]
         if len(head) < HEADER_BYTES:
             self._chunks.append(head)
             return len(data)
@@ -177,7 +177,7 @@ class FrameReader:
             return needed
         return needed + self._complete(data[needed:], messages)
 
-    def _hold(self, data: bytes) -> None:
+    def _buffer(self, data: bytes) -> None:
         """Buffer a chunk. Small chunks are coalesced, since each object costs 50 extra bytes."""
         chunks = self._chunks
         if len(data) >= _TAIL_CHUNK_BYTES:
@@ -199,7 +199,7 @@ class FrameReader:
             )
         return length
 
-    def _cut(self, data: bytes, position: int, messages: list[bytes]) -> None:
+    def _split(self, data: bytes, position: int, messages: list[bytes]) -> None:
         size = len(data)
         while size - position >= HEADER_BYTES:
             length = self._length_at(data, position)

@@ -91,7 +91,7 @@ def as_server(world: World) -> Greeting:
         nonces = nonce + (challenge or b"")
         proofs = [Binary(_proof(key, _CLIENT, nonces)) for key in keys_of(world)]
         reply = answer_of((yield message_of(2, {"_psdbLogin": 1, "proofs": proofs})))
-        if not _known(keys_of(world), _SERVER, nonces, [reply.get("proof")]):
+        if not _matching_key(keys_of(world), _SERVER, nonces, [reply.get("proof")]):
             raise MongoError(
                 Code.AUTHENTICATION_FAILED, "the server does not know the cluster's key"
             )
@@ -107,11 +107,11 @@ def keys_of(world: World) -> tuple[bytes, ...]:
 
 def check_proofs(keys: tuple[bytes, ...], nonces: bytes, proofs: list[bytes]) -> bytes | None:
     """Verify a client's proofs; return the server's proof, or None if no key matches."""
-    key = _known(keys, _CLIENT, nonces, proofs)
+    key = _matching_key(keys, _CLIENT, nonces, proofs)
     return None if key is None else _proof(key, _SERVER, nonces)
 
 
-def _known(
+def _matching_key(
     keys: tuple[bytes, ...], side: bytes, nonces: bytes, proofs: Sequence[bytes | None]
 ) -> bytes | None:
     """Return the key that produced one of the proofs, if any."""

@@ -27,7 +27,7 @@ from psdb_world.ports import Network
 CONNECT_SECONDS: Final = 10.0
 CONTROL_CONNECTIONS: Final = 8
 """Connections beyond `size_max` that requests with `Priority.CONTROL` may open."""
-_SCARCE_SECONDS: Final = 1.0
+_DESCRIPTOR_BACKOFF_SECONDS: Final = 1.0
 """After running out of file descriptors, open no new connection for this long."""
 
 
@@ -43,7 +43,7 @@ class Priority(enum.IntEnum):
     LONG_POLL = 2
 
 
-class _Scarce(Exception):  # noqa: N818 -- no error: the request waits
+class _OutOfDescriptors(Exception):  # noqa: N818 -- no error: the request waits
     """No file descriptor is available for another connection."""
 
 
@@ -79,10 +79,10 @@ class ConnectionPool:
         self._connect_seconds = connect_seconds
         self._idle: deque[ClientConnection] = deque()
         self._waiters: dict[Priority, deque[asyncio.Future[ClientConnection | None]]] = {
-            lane: deque() for lane in Priority
+            priority: deque() for priority in Priority
         }
-        self._patient = 0
-        self._scarce_until = 0.0
+        self._long_polls = 0
+        self._backoff_until = 0.0
         self._open: dict[int, ClientConnection] = {}
         self._opening = 0
         self.opened = 0
@@ -164,31 +164,31 @@ class ConnectionPool:
 
     def _assign(self) -> None:
         """Serve the waiters by priority, and in arrival order within a priority."""
-        for lane, waiters in self._waiters.items():
+        for priority, waiters in self._waiters.items():
             while waiters:
                 if waiters[0].done():  # canceled
                     waiters.popleft()
                     continue
-                granted, connection = self._grant(lane)
+                granted, connection = self._grant(priority)
                 if not granted:
                     break
                 waiters.popleft().set_result(connection)
 
-    def _grant(self, lane: Priority) -> tuple[bool, ClientConnection | None]:
+    def _grant(self, priority: Priority) -> tuple[bool, ClientConnection | None]:
         """Return whether a request can proceed, and its idle connection (None: open one)."""
-        if lane is Priority.LONG_POLL and self._patient >= max(1, self._size_max // 2):
+        if priority is Priority.LONG_POLL and self._long_polls >= max(1, self._size_max // 2):
             return False, None
         connection = self._take_idle()
         if connection is None:
-            more = CONTROL_CONNECTIONS if lane is Priority.CONTROL else 0
-            if self.size >= self._size_max + more or self._is_scarce():
+            extra = CONTROL_CONNECTIONS if priority is Priority.CONTROL else 0
+            if self.size >= self._size_max + extra or self._is_backing_off():
                 return False, None
             self._opening += 1
-        self._patient += lane is Priority.LONG_POLL
+        self._long_polls += priority is Priority.LONG_POLL
         return True, connection
 
-    def _is_scarce(self) -> bool:
-        return self._scarce_until > 0 and asyncio.get_running_loop().time() < self._scarce_until
+    def _is_backing_off(self) -> bool:
+        return self._backoff_until > 0 and asyncio.get_running_loop().time() < self._backoff_until
 
     def _take_idle(self) -> ClientConnection | None:
         while self._idle:
@@ -197,38 +197,38 @@ class ConnectionPool:
                 return connection
         return None
 
-    async def _acquire(self, lane: Priority = Priority.ORDINARY) -> ClientConnection:
+    async def _acquire(self, priority: Priority = Priority.ORDINARY) -> ClientConnection:
         while True:
-            connection = await self._turn(lane)
+            connection = await self._wait_for_slot(priority)
             if connection is not None:
                 return connection
             try:
-                return await self._connect(lane)
-            except _Scarce:
+                return await self._connect(priority)
+            except _OutOfDescriptors:
                 continue
 
-    async def _turn(self, lane: Priority) -> ClientConnection | None:
+    async def _wait_for_slot(self, priority: Priority) -> ClientConnection | None:
         """Wait for an idle connection, or for permission to open one (None)."""
         if self._closed:
             raise self._unreachable("pool closed")
-        if not any(waiters for one, waiters in self._waiters.items() if one <= lane):
-            granted, connection = self._grant(lane)
+        if not any(waiters for other, waiters in self._waiters.items() if other <= priority):
+            granted, connection = self._grant(priority)
             if granted:
                 return connection
         waiter: asyncio.Future[ClientConnection | None] = asyncio.get_running_loop().create_future()
-        self._waiters[lane].append(waiter)
+        self._waiters[priority].append(waiter)
         try:
             return await waiter
         except asyncio.CancelledError:
             if waiter.done() and not waiter.cancelled() and waiter.exception() is None:
-                self._give_back(waiter.result(), lane)
+                self._release_slot(waiter.result(), priority)
             raise
         finally:
             del waiter  # break the cycle future -> exception -> traceback -> frame
 
-    def _give_back(self, connection: ClientConnection | None, lane: Priority) -> None:
+    def _release_slot(self, connection: ClientConnection | None, priority: Priority) -> None:
         """Release the connection or slot granted to a request that failed or was canceled."""
-        self._patient -= lane is Priority.LONG_POLL
+        self._long_polls -= priority is Priority.LONG_POLL
         if connection is None:
             self._opening -= 1
             self._assign()
@@ -260,15 +260,15 @@ class ConnectionPool:
 
     # -- I/O ----------------------------------------------------------------------------------
 
-    async def _request(self, message: bytes, lane: Priority) -> bytes:
-        connection = await self._acquire(lane)
+    async def _request(self, message: bytes, priority: Priority) -> bytes:
+        connection = await self._acquire(priority)
         try:
             return await connection.request(message)
         finally:
-            self._patient -= lane is Priority.LONG_POLL
+            self._long_polls -= priority is Priority.LONG_POLL
             self._release(connection)
 
-    async def _connect(self, lane: Priority) -> ClientConnection:
+    async def _connect(self, priority: Priority) -> ClientConnection:
         """Open a connection, whose slot is already counted in `_opening`."""
         generation = self._generation
         try:
@@ -277,7 +277,7 @@ class ConnectionPool:
                     self._network, self.address, self._greeting, self._lost
                 )
         except TimeoutError as error:
-            self._give_back(None, lane)
+            self._release_slot(None, priority)
             raise MongoError(
                 Code.NETWORK_TIMEOUT,
                 f"no connection to {self.address} within {self._connect_seconds} s",
@@ -285,14 +285,14 @@ class ConnectionPool:
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE) and not self._closed:
                 loop = asyncio.get_running_loop()
-                self._scarce_until = loop.time() + _SCARCE_SECONDS
-                loop.call_later(_SCARCE_SECONDS, self._assign)
-                self._give_back(None, lane)
-                raise _Scarce from None
-            self._give_back(None, lane)
+                self._backoff_until = loop.time() + _DESCRIPTOR_BACKOFF_SECONDS
+                loop.call_later(_DESCRIPTOR_BACKOFF_SECONDS, self._assign)
+                self._release_slot(None, priority)
+                raise _OutOfDescriptors from None
+            self._release_slot(None, priority)
             raise self._unreachable(str(error)) from error
         except BaseException:
-            self._give_back(None, lane)
+            self._release_slot(None, priority)
             raise
         self._opening -= 1
         self._open[id(connection)] = connection

@@ -31,15 +31,15 @@ from psdb_wire.frames import (
 )
 from psdb_wire.states import (
     ANSWERING,
+    CLIENT_EOF,
     CLOSE,
     CLOSED,
     CLOSING,
+    DISCONNECT,
     DONE,
     DRAINED,
     FINISH,
     IDLE,
-    LEAVE,
-    LOSE,
     MESSAGE_BYTES,
     START,
     STREAM,
@@ -55,7 +55,7 @@ QUEUED_MESSAGES_MAX: Final = 16
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
 _WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
 """A placeholder for a message that took the fast path and so was never parsed."""
-_HTTP_ANSWER: Final = (
+_HTTP_RESPONSE: Final = (
     b"HTTP/1.0 200 OK\r\nConnection: close\r\nContent-Type: text/plain\r\n"
     b"Content-Length: 85\r\n\r\n"
     b"It looks like you are trying to access MongoDB over HTTP on the native driver port.\r\n"
@@ -160,7 +160,7 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Consume bytes from the socket and dispatch the complete messages."""
-        if not self._phase.takes:
+        if not self._phase.accepts_data:
             return
         reader = self._reader
         try:
@@ -187,13 +187,13 @@ class ServerConnection(Connection, asyncio.Protocol):
         answering = self._answering
         if self._phase is not ANSWERING or answering is None or not _wants_no_reply(answering):
             return False
-        self._phase = self._phase.after[LEAVE]
+        self._phase = self._phase.after[CLIENT_EOF]
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio's
         """Drop the queued messages and cancel the running handler."""
         self._write = _discard
-        self._phase = self._phase.after[LOSE]
+        self._phase = self._phase.after[DISCONNECT]
         self._queue.clear()
         self.closed = True
         self.templates = ()  # break the reference cycle with the templates
@@ -222,14 +222,14 @@ class ServerConnection(Connection, asyncio.Protocol):
             return
         self._pumping = True
         queue = self._queue
-        while queue and self._phase.starts and not self._write_paused:
+        while queue and self._phase.starts_messages and not self._write_paused:
             item = queue.popleft()
             if isinstance(item, MongoError):
-                self._refuse(item, self._reader.bad_header)
+                self._reject(item, self._reader.bad_header)
             else:
                 self._start(item)
         self._pumping = False
-        if not self._phase.takes:
+        if not self._phase.accepts_data:
             queue.clear()
             return
         if len(queue) > QUEUED_MESSAGES_MAX:
@@ -246,7 +246,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             try:
                 result = self.shortcut(self, raw, self._send)
             except Exception as error:  # noqa: BLE001 -- nothing may end the server
-                self._escaped(error)
+                self._handle_exception(error)
                 return
             if result is not None:
                 traffic = self._traffic
@@ -257,21 +257,21 @@ class ServerConnection(Connection, asyncio.Protocol):
                 elif result is not SENT:
                     self._send(result)
                 return
-        self._hand_over(raw)
+        self._dispatch(raw)
 
-    def _hand_over(self, raw: bytes) -> None:
+    def _dispatch(self, raw: bytes) -> None:
         """Parse a message and pass it to the handler."""
         try:
             message = self._parse(raw)
         except MongoError as error:
-            self._refuse(error, raw[:HEADER_BYTES])
+            self._reject(error, raw[:HEADER_BYTES])
             return
         if self._phase is DRAINED and not _wants_no_reply(message):
             return
         try:
             result = self._handler(self, message)
         except Exception as error:  # noqa: BLE001 -- nothing may end the server
-            self._escaped(error)
+            self._handle_exception(error)
             return
         if type(result) is bytes:
             self._reply(message, result)
@@ -320,7 +320,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._answering = None
         self._phase = self._phase.after[DONE]
         if error is not None:
-            self._escaped(error)
+            self._handle_exception(error)
         elif self._queue or self._read_paused:
             self._pump()
         if self._phase is CLOSING or self._phase is DRAINED:
@@ -330,9 +330,9 @@ class ServerConnection(Connection, asyncio.Protocol):
         if message.flags & MORE_TO_COME and message.opcode == OP_MSG:
             return  # the client expects no reply
         if message.compressor is not None:
-            whole = len(reply)
+            uncompressed_bytes = len(reply)
             reply = compression.compress(reply, message.compressor)
-            self._traffic.deflate(message.compressor, whole, len(reply))
+            self._traffic.deflate(message.compressor, uncompressed_bytes, len(reply))
         self._send(reply)
 
     def _send(self, reply: bytes) -> None:
@@ -358,13 +358,15 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     # -- errors -------------------------------------------------------------------------------
 
-    def _refuse(self, error: MongoError, header: bytes) -> None:
+    def _reject(self, error: MongoError, header: bytes) -> None:
         """Send an error reply for an unparsable message, if possible, and close."""
         # Never log the message's content.
-        what = {"code": error.code, "codeName": error.code_name, "errmsg": error.message}
-        self.log.info(4615638, "Error receiving request from client. Ending connection", error=what)
+        details = {"code": error.code, "codeName": error.code_name, "errmsg": error.message}
+        self.log.info(
+            4615638, "Error receiving request from client. Ending connection", error=details
+        )
         if header.startswith(b"GET "):
-            self._write(_HTTP_ANSWER)
+            self._write(_HTTP_RESPONSE)
         elif len(header) == HEADER_BYTES:
             request_id = int.from_bytes(header[4:8], "little", signed=True)
             opcode = int.from_bytes(header[12:16], "little", signed=True)
@@ -373,12 +375,12 @@ class ServerConnection(Connection, asyncio.Protocol):
                 self._write(build_op_msg(answer_id, request_id, error_body(error)))
         self.close()
 
-    def _escaped(self, error: BaseException) -> None:
+    def _handle_exception(self, error: BaseException) -> None:
         if not self.closed:
-            self._log_escaped("a command's handler", error)
+            self._log_exception("a command's handler", error)
             self.close()
 
-    def _log_escaped(self, where: str, error: BaseException) -> None:
+    def _log_exception(self, where: str, error: BaseException) -> None:
         """Log an unhandled exception's type and stack, but not its text: it may contain data."""
         self.log.error(
             20883,

@@ -58,13 +58,13 @@ STREAM: Final = "stream"
 """Event: the handler returned an exhaust stream."""
 DONE: Final = "done"
 """Event: the message was answered."""
-LEAVE: Final = "leave"
+CLIENT_EOF: Final = "leave"
 """Event: the client closed its side during an unacknowledged write."""
 FINISH: Final = "finish"
 """Event: the server is shutting down."""
 CLOSE: Final = "close"
 """Event: this side closes the connection."""
-LOSE: Final = "lose"
+DISCONNECT: Final = "lose"
 """Event: the connection was closed by either side."""
 
 
@@ -73,29 +73,29 @@ class Phase:
     """A state of a connection's lifecycle.
 
     Attributes:
-        takes: Whether incoming data is accepted.
-        starts: Whether a message may be started.
+        accepts_data: Whether incoming data is accepted.
+        starts_messages: Whether a message may be started.
         after: The next phase for each possible event.
     """
 
     name: str
-    takes: bool = False
-    starts: bool = False
+    accepts_data: bool = False
+    starts_messages: bool = False
     after: dict[str, Phase] = field(default_factory=dict, repr=False)
 
 
-IDLE: Final = Phase("idle", takes=True, starts=True)
-ANSWERING: Final = Phase("answering", takes=True)
-STREAMING: Final = Phase("streaming", takes=True)
-DRAINING: Final = Phase("draining", takes=True)
-DRAINED: Final = Phase("drained", takes=True, starts=True)
+IDLE: Final = Phase("idle", accepts_data=True, starts_messages=True)
+ANSWERING: Final = Phase("answering", accepts_data=True)
+STREAMING: Final = Phase("streaming", accepts_data=True)
+DRAINING: Final = Phase("draining", accepts_data=True)
+DRAINED: Final = Phase("drained", accepts_data=True, starts_messages=True)
 FINISHING: Final = Phase("finishing")
 CLOSING: Final = Phase("closing")
 CLOSED: Final = Phase("closed")
 PHASES: Final = (IDLE, ANSWERING, STREAMING, DRAINING, DRAINED, FINISHING, CLOSING, CLOSED)
 
 IDLE.after |= {START: ANSWERING, FINISH: CLOSING}
-ANSWERING.after |= {STREAM: STREAMING, DONE: IDLE, LEAVE: DRAINING, FINISH: FINISHING}
+ANSWERING.after |= {STREAM: STREAMING, DONE: IDLE, CLIENT_EOF: DRAINING, FINISH: FINISHING}
 STREAMING.after |= {DONE: IDLE, FINISH: FINISHING}
 DRAINING.after |= {STREAM: CLOSING, DONE: DRAINED, FINISH: FINISHING}
 DRAINED.after |= {START: DRAINING, FINISH: CLOSING}
@@ -105,4 +105,4 @@ CLOSING.after |= dict.fromkeys((START, STREAM, DONE, FINISH), CLOSING)
 CLOSED.after |= dict.fromkeys((START, STREAM, DONE, FINISH, CLOSE), CLOSED)
 for _phase in PHASES:
     _phase.after.setdefault(CLOSE, CLOSING)
-    _phase.after[LOSE] = CLOSED
+    _phase.after[DISCONNECT] = CLOSED

@@ -92,25 +92,25 @@ class Stepper:
         self._parker = Parker(loop)
         self._context = contextvars.copy_context()
         self._waiting: tuple[Coroutine[Any, Any, Any], Any] | None = None
-        self._fresh: Coroutine[Any, Any, Any] | None = None
+        self._next: Coroutine[Any, Any, Any] | None = None
         self._ended = False
         self.task: asyncio.Task[None] = loop.create_task(self._serve(), context=self._context)
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Run a coroutine. The previous one must have finished."""
         parker = self._parker
-        if parker.wakeup is None:  # the task is running or not started, and checks `_fresh` next
+        if parker.wakeup is None:  # the task is running or not started, and checks `_next` next
             if self._ended:
                 coroutine.close()
                 return
-            self._fresh = coroutine
+            self._next = coroutine
             if self.task.done():
                 self.task = self._loop.create_task(self._serve(), context=self._context)
             return
         try:
             _enter_task(self._loop, self.task)
         except RuntimeError:  # inside another task
-            self._fresh = coroutine
+            self._next = coroutine
             self._loop.call_soon(parker.open, context=self._context)
             return
         result: Any = None
@@ -134,25 +134,25 @@ class Stepper:
     def cancel(self) -> None:
         """Cancel the current coroutine and stop for good."""
         self._ended = True
-        if self._fresh is not None:
-            self._fresh.close()
-            self._fresh = None
+        if self._next is not None:
+            self._next.close()
+            self._next = None
         self.task.cancel()
-        self.task.add_done_callback(self._let_go)
+        self.task.add_done_callback(self._drop_callback)
 
-    def _let_go(self, _task: asyncio.Task[None]) -> None:
+    def _drop_callback(self, _task: asyncio.Task[None]) -> None:
         """Drop the `done` callback, to break the reference cycle with its owner."""
-        self._done = _nothing
+        self._done = _noop
 
     async def _serve(self) -> None:
         while not self._ended:
-            if self._fresh is None and not await self._park():
+            if self._next is None and not await self._park():
                 return
             work: Awaitable[Any]
             if self._waiting is not None:
-                work, self._waiting = _go_on(*self._waiting), None
-            elif self._fresh is not None:
-                work, self._fresh = self._fresh, None
+                work, self._waiting = _resume(*self._waiting), None
+            elif self._next is not None:
+                work, self._next = self._next, None
             else:
                 continue
             result: Any = None
@@ -167,7 +167,7 @@ class Stepper:
             cancelled = isinstance(failure, asyncio.CancelledError)
             # The task may stay parked for long, so release the large reply or the error's frames.
             del work, result, failure
-            if cancelled and self._fresh is None:
+            if cancelled and self._next is None:
                 return  # a loop that is shutting down waits for its canceled tasks
 
     async def _park(self) -> bool:
@@ -183,12 +183,12 @@ class Stepper:
         return True
 
 
-def _nothing(_result: Any, _error: BaseException | None) -> None:
+def _noop(_result: Any, _error: BaseException | None) -> None:
     """Discard an outcome."""
 
 
 @types.coroutine
-def _go_on(coroutine: Coroutine[Any, Any, T], yielded: Any) -> Generator[Any, Any, T]:
+def _resume(coroutine: Coroutine[Any, Any, T], yielded: Any) -> Generator[Any, Any, T]:
     """Resume a coroutine whose previous step ran outside the task and yielded `yielded`."""
     while True:
         try:

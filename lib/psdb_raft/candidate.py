@@ -14,20 +14,20 @@ def campaign(state: State, *, transfer: bool = False) -> None:
     if not state.is_electable:
         return
     if transfer:
-        _stand(state, transfer=True)
+        _become_candidate(state, transfer=True)
         return
-    state.leave_roles()
+    state.reset_role_state()
     state.role = Role.PRE_CANDIDATE
     state.leader = None
-    state.draw_timeout()
+    state.reset_election_timer()
     state.pre_votes = {state.id: True}
     if _has_won(state, state.pre_votes):
-        _stand(state, transfer=False)
+        _become_candidate(state, transfer=False)
         return
-    _ask_before(state, state.term + 1, standing=False)
+    _send_pre_votes(state, state.term + 1, standing=False)
 
 
-def _ask_before(state: State, term: int, *, standing: bool) -> None:
+def _send_pre_votes(state: State, term: int, *, standing: bool) -> None:
     for id_ in _others(state):
         state.send(
             PreVote(
@@ -43,16 +43,16 @@ def tick(state: State) -> None:
     if state.heartbeat_elapsed >= state.settings.heartbeat_ticks:
         state.heartbeat_elapsed = 0
         if not state.is_saving or state.save_ticks < state.settings.disk_ticks:
-            _ask_before(state, state.term, standing=True)
+            _send_pre_votes(state, state.term, standing=True)
 
 
-def _stand(state: State, *, transfer: bool) -> None:
+def _become_candidate(state: State, *, transfer: bool) -> None:
     """Start a new term and request votes. The member's own vote counts once it is durable."""
-    state.leave_roles()
+    state.reset_role_state()
     state.role = Role.CANDIDATE
     state.begin_term(state.term + 1, vote=state.id)
     state.votes = {}
-    state.draw_timeout()
+    state.reset_election_timer()
     for id_ in _others(state):
         state.send(
             Vote(
@@ -76,14 +76,14 @@ def _has_lost(state: State, votes: dict[str, bool]) -> bool:
     return 2 * sum(not votes.get(id_, True) for id_ in voters) >= len(voters)
 
 
-def promise_saved(state: State) -> None:
+def hard_state_saved(state: State) -> None:
     """Restart the election timer now that the vote, for this member or another, is durable.
 
     Time spent waiting for the disk must not trigger another election.
     """
     if state.vote is None or state.leader is not None:
         return
-    state.draw_timeout()
+    state.reset_election_timer()
     if state.vote == state.id:
         state.timeout += 2 * state.save_ticks  # the voters' disks may be as slow, or slower
         _count_vote(state, state.id, granted=True)
@@ -95,7 +95,7 @@ def handle_pre_vote_response(state: State, message: PreVoteResponse) -> None:
         return
     state.pre_votes.setdefault(message.sender, message.granted)
     if _has_won(state, state.pre_votes):
-        _stand(state, transfer=False)
+        _become_candidate(state, transfer=False)
     elif _has_lost(state, state.pre_votes):
         state.become_follower(state.term, None)
 
@@ -124,18 +124,18 @@ def _count_vote(state: State, voter: str, *, granted: bool) -> None:
 # -- the voter's side ------------------------------------------------------------------------------
 
 
-def answer_pre_vote(state: State, message: PreVote) -> None:
+def handle_pre_vote(state: State, message: PreVote) -> None:
     """Report whether this member would grant the vote, without changing its term or vote.
 
     It refuses while it hears from a leader, so that a partitioned member cannot disrupt the others.
     """
     granted = (
         message.term > state.term
-        and not state.hears_leader
-        and state.log.is_behind(message.last_index, message.last_term)
+        and not state.has_active_leader
+        and state.log.is_up_to_date(message.last_index, message.last_term)
     )
     if message.standing:
-        _give_time(state, message, backed=granted)
+        _defer_to_candidate(state, message, supported=granted)
         return
     state.send(
         PreVoteResponse(
@@ -145,28 +145,28 @@ def answer_pre_vote(state: State, message: PreVote) -> None:
     )  # fmt: skip
 
 
-def _give_time(state: State, message: PreVote, *, backed: bool) -> None:
+def _defer_to_candidate(state: State, message: PreVote, *, supported: bool) -> None:
     """Postpone this member's own campaign while the candidate it supports collects votes."""
     if state.is_leader:
         if state.transferee == message.sender:
             state.transfer_ticks = 0
-    elif backed or (state.vote == message.sender and state.leader is None):
+    elif supported or (state.vote == message.sender and state.leader is None):
         state.leader = None
-        state.draw_timeout()
+        state.reset_election_timer()
 
 
-def answer_vote(state: State, message: Vote) -> None:
+def handle_vote(state: State, message: Vote) -> None:
     """Grant at most one vote per term, to a log at least as up-to-date (§5.2, §5.4.1)."""
     assert message.term == state.term
     granted = (
         state.vote in {None, message.sender}
         and (state.leader is None or state.leader == message.sender)
-        and state.log.is_behind(message.last_index, message.last_term)
+        and state.log.is_up_to_date(message.last_index, message.last_term)
     )
     if granted:
         assert not state.is_leader
         state.vote = message.sender
-        state.draw_timeout()
+        state.reset_election_timer()
     state.send(
         VoteResponse(
             group=state.group, sender=state.id, to=message.sender, term=state.term,

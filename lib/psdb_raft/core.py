@@ -119,10 +119,10 @@ class Raft(State):
         self.commit = self.applied = max(commit, self.log.before.index)
         self.configs = list(configs or [])
         assert self.config_index <= self.log.last_index, "a configuration beyond the log's end"
-        self._told_committed = self.commit
-        self._told_role = RoleChange(Role.FOLLOWER, self.term, None)
-        self._told_config: tuple[int, Config] | None = None
-        self._asked = self.saved
+        self._reported_commit = self.commit
+        self._reported_role = RoleChange(Role.FOLLOWER, self.term, None)
+        self._reported_config: tuple[int, Config] | None = None
+        self._requested_hard_state = self.saved
 
     # -- inputs: time and messages -----------------------------------------------------------------
 
@@ -146,28 +146,28 @@ class Raft(State):
         if message.group != self.group or message.to != self.id or message.sender == self.id:
             return
         if message.term > self.term:
-            if not self._see_higher_term(message):
+            if not self._handle_higher_term(message):
                 return
         elif message.term < self.term:
-            self._answer_old_term(message)
+            self._reject_old_term(message)
             return
         _HANDLERS[type(message)](self, message)
 
-    def _see_higher_term(self, message: Message) -> bool:
+    def _handle_higher_term(self, message: Message) -> bool:
         """Adopt a higher term if the message requires it; return whether to process it."""
         if isinstance(message, PreVote):
             return True
         if isinstance(message, PreVoteResponse) and message.granted:
             return True
-        if isinstance(message, Vote) and not message.transfer and self.hears_leader:
+        if isinstance(message, Vote) and not message.transfer and self.has_active_leader:
             return False
         if self.is_leader:
-            leader.displaced(self, message.sender)
+            leader.record_higher_term(self, message.sender)
         from_leader = isinstance(message, Append | Heartbeat | InstallSnapshot)
         self.become_follower(message.term, message.sender if from_leader else None)
         return True
 
-    def _answer_old_term(self, message: Message) -> None:
+    def _reject_old_term(self, message: Message) -> None:
         """Reject a message from an earlier term, so that its sender learns the current one."""
         if isinstance(message, Append | Heartbeat | InstallSnapshot):
             answer: Message = AppendResponse(
@@ -205,7 +205,7 @@ class Raft(State):
         assert hard_state.term >= self.saved.term, "promises are persisted in order"
         self.saved = hard_state
         if not self.is_saving:
-            candidate.promise_saved(self)
+            candidate.hard_state_saved(self)
 
     def durable_to(self, index: int, generation: int) -> None:
         """Report that the log is durable up to `index`.
@@ -242,7 +242,7 @@ class Raft(State):
         """Ask the peers to report as soon as they have applied the log up to `index`."""
         if self.is_leader and index > self.wanted:
             self.wanted = index
-            leader.want_round(self)
+            leader.request_heartbeats(self)
 
     def compacted(self, index: int) -> None:
         """Report that the driver discarded the entries up to `index`, which must be applied."""
@@ -327,12 +327,12 @@ class Raft(State):
             return "not the leader"
         if self.is_transferring:
             return "office is being handed over already"
-        heirs = [m for m in self.config.members if leader.can_take_over(self, m)]
+        targets = [m for m in self.config.members if leader.can_take_over(self, m)]
         if to is not None:
-            heirs = [member for member in heirs if member.id == to]
-        if not heirs:
+            targets = [member for member in targets if member.id == to]
+        if not targets:
             return "no electable member is in reach"
-        best = max(heirs, key=lambda m: (self.progress[m.id].match, m.priority))
+        best = max(targets, key=lambda m: (self.progress[m.id].match, m.priority))
         leader.begin_transfer(self, best.id)
         return None
 
@@ -361,7 +361,7 @@ class Raft(State):
         if not self.is_leader:
             if self.role is Role.FOLLOWER:
                 self.leader = None
-            soon = self.elapsed + 1 + self.below(self.settings.hurry_ticks)
+            soon = self.elapsed + 1 + self.below(self.settings.campaign_jitter_ticks)
             self.timeout = min(self.timeout, soon)
 
     # -- outputs -----------------------------------------------------------------------------------
@@ -391,22 +391,26 @@ class Raft(State):
             snapshots=self.snapshots, progressed=self.progressed,
         )  # fmt: skip
         self.storage, self.read_states, self.snapshots, self.progressed = [], [], [], False
-        asked, told = self._asked, self._told_role
-        if self.term != asked.term or self.vote != asked.vote:
-            self._asked = result.hard_state = HardState(self.term, self.vote)
+        requested, reported = self._requested_hard_state, self._reported_role
+        if self.term != requested.term or self.vote != requested.vote:
+            self._requested_hard_state = result.hard_state = HardState(self.term, self.vote)
             self.save_ticks = 0
         committed = min(self.commit, self.durable)
-        if committed > self._told_committed:
-            self._told_committed = result.committed = committed
-        if self.role is not told.role or self.term != told.term or self.leader != told.leader:
-            self._told_role = result.role = RoleChange(
+        if committed > self._reported_commit:
+            self._reported_commit = result.committed = committed
+        if (
+            self.role is not reported.role
+            or self.term != reported.term
+            or self.leader != reported.leader
+        ):
+            self._reported_role = result.role = RoleChange(
                 self.role, self.term, self.leader, self.resigned
             )
             self.resigned = None
-        if self.configs and self.configs[-1] is not self._told_config:
-            if self.configs[-1] != self._told_config:
+        if self.configs and self.configs[-1] is not self._reported_config:
+            if self.configs[-1] != self._reported_config:
                 result.config = ConfigChange(*self.configs[-1])
-            self._told_config = self.configs[-1]
+            self._reported_config = self.configs[-1]
         return result
 
 
@@ -416,9 +420,9 @@ _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
     Heartbeat: follower.handle_heartbeat,
     HeartbeatResponse: Raft._handle_heartbeat_response,  # noqa: SLF001
     InstallSnapshot: follower.handle_snapshot,
-    PreVote: candidate.answer_pre_vote,
+    PreVote: candidate.handle_pre_vote,
     PreVoteResponse: candidate.handle_pre_vote_response,
     TimeoutNow: Raft._handle_timeout_now,  # noqa: SLF001
-    Vote: candidate.answer_vote,
+    Vote: candidate.handle_vote,
     VoteResponse: candidate.handle_vote_response,
 }

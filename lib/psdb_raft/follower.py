@@ -20,7 +20,7 @@ def tick(state: State) -> None:
         if state.is_saving:
             return
         state.leaderless += 1
-        state.draw_timeout()
+        state.reset_election_timer()
         candidate.campaign(state)
 
 
@@ -38,17 +38,17 @@ def handle_append(state: State, message: Append) -> None:
     """Run the consistency check, truncate conflicting entries and append new ones (§5.3)."""
     follow(state, message.sender)
     if message.last_index > state.commit or message.previous_index > state.commit:
-        if not _fits(state, message):
+        if not _matches_previous(state, message):
             _reject(state, message)
             return
-        _take_entries(state, message)
+        _append_entries(state, message)
     state.matched = max(state.matched, message.last_index, state.commit)
     state.commit_to(min(message.commit, message.last_index))
     complete = state.durable >= message.last_index
     state.acknowledge(always=complete or message.last_index == message.previous_index)
 
 
-def _fits(state: State, message: Append) -> bool:
+def _matches_previous(state: State, message: Append) -> bool:
     """Return whether this log has the entry preceding the new ones. Committed ones match."""
     if message.previous_index <= state.commit:
         return True
@@ -56,7 +56,7 @@ def _fits(state: State, message: Append) -> bool:
 
 
 def _reject(state: State, message: Append) -> None:
-    hint = state.log.last_within(message.previous_index, message.previous_term)
+    hint = state.log.find_conflict(message.previous_index, message.previous_term)
     assert state.leader is not None
     state.send(
         AppendResponse(
@@ -67,7 +67,7 @@ def _reject(state: State, message: Append) -> None:
     )  # fmt: skip
 
 
-def _take_entries(state: State, message: Append) -> None:
+def _append_entries(state: State, message: Append) -> None:
     """Truncate conflicting entries and append the new ones."""
     runs = _runs_after(message.runs, max(state.commit, message.previous_index))
     first = state.log.first_difference(message.last_index, runs)

@@ -9,7 +9,7 @@ from psdb_raft.progress import Flow, PeerProgress
 from psdb_raft.state import State
 from psdb_raft.values import Cause, Config, Member, ReadState, Resignation, Role, SendSnapshot
 
-_TAKEOVER_PATIENCE = 8
+_TRANSFER_BACKOFF = 8
 """After a failed leadership transfer, wait this many extra takeover intervals."""
 
 # -- leadership ------------------------------------------------------------------------------------
@@ -19,15 +19,15 @@ def begin(state: State) -> None:
     """Become the leader after winning an election."""
     assert state.votes is not None, "only who has stood in this term becomes its leader"
     assert not state.is_saving, "its own vote is durable"
-    state.leave_roles()
+    state.reset_role_state()
     state.votes = None
     state.role = Role.LEADER
     state.leader = state.id
     state.matched = 0
     state.elapsed = state.stalled = 0
     state.takeover_wait = 0
-    _watch_members(state)
-    want_round(state)
+    _track_members(state)
+    request_heartbeats(state)
 
 
 def step_down(state: State, cause: str) -> None:
@@ -37,7 +37,7 @@ def step_down(state: State, cause: str) -> None:
     state.become_follower(state.term, None)
 
 
-def displaced(state: State, sender: str) -> None:
+def record_higher_term(state: State, sender: str) -> None:
     """Record why leadership ends when a message from `sender` has a higher term."""
     assert state.is_leader
     if state.transfer_sent and sender == state.transferee:
@@ -46,7 +46,7 @@ def displaced(state: State, sender: str) -> None:
         state.resigned = Resignation(Cause.HIGHER_TERM, sender)
 
 
-def _watch_members(state: State) -> None:
+def _track_members(state: State) -> None:
     """Track the progress of exactly the other members of the current configuration."""
     known = state.progress
     state.progress = {
@@ -63,14 +63,14 @@ def tick(state: State) -> None:
     if _disk_hangs(state):
         step_down(state, Cause.DISK_HANGS)
         return
-    if not _hears_quorum(state):
+    if not _has_quorum(state):
         step_down(state, Cause.NO_QUORUM)
         return
     _tick_transfer(state)
     state.heartbeat_elapsed += 1
     if state.heartbeat_elapsed >= state.settings.heartbeat_ticks:
         state.heartbeat_elapsed = 0
-        want_round(state)
+        request_heartbeats(state)
 
 
 def _disk_hangs(state: State) -> bool:
@@ -80,7 +80,7 @@ def _disk_hangs(state: State) -> bool:
     return state.stalled >= state.settings.disk_ticks
 
 
-def _hears_quorum(state: State) -> bool:
+def _has_quorum(state: State) -> bool:
     """Return whether a majority responded within the election timeout (CheckQuorum)."""
     limit = state.settings.election_ticks
     return state.quorum_value(1, lambda progress: int(progress.silent_ticks < limit)) == 1
@@ -91,7 +91,7 @@ def _hears_quorum(state: State) -> bool:
 
 def flush(state: State) -> None:
     """Queue the entries, commit index updates and heartbeats that are due."""
-    wanted, state.round_wanted = state.round_wanted, False
+    wanted, state.heartbeats_requested = state.heartbeats_requested, False
     if wanted:
         state.round += 1
     last = state.log.last_index
@@ -101,8 +101,8 @@ def flush(state: State) -> None:
             while _send_entries(state, id_, progress):
                 pass
         commit = min(progress.match, state.commit)
-        if wanted or commit > progress.commit_told:
-            progress.commit_told = max(progress.commit_told, commit)
+        if wanted or commit > progress.commit_sent:
+            progress.commit_sent = max(progress.commit_sent, commit)
             state.send(
                 Heartbeat(
                     group=state.group, sender=state.id, to=id_, term=state.term,
@@ -114,9 +114,9 @@ def flush(state: State) -> None:
         _confirm_reads(state)
 
 
-def want_round(state: State) -> None:
+def request_heartbeats(state: State) -> None:
     """Request a round of heartbeats in the next `flush`."""
-    state.round_wanted = True
+    state.heartbeats_requested = True
 
 
 def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
@@ -136,7 +136,7 @@ def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
         last = state.log.fit(previous, limits.append_entries, limits.append_bytes)
     message = _append(state, to, previous, last)
     progress.sent(last, message.size_bytes)
-    progress.commit_told = max(progress.commit_told, min(last, state.commit))
+    progress.commit_sent = max(progress.commit_sent, min(last, state.commit))
     state.send(message)
     return progress.flow is Flow.REPLICATE and last < state.log.last_index
 
@@ -192,7 +192,7 @@ def _handle_rejection(state: State, message: AppendResponse, progress: PeerProgr
         stale = message.match != progress.next - 1
     if stale:
         return
-    known = state.log.last_within(message.hint_index, message.hint_term)
+    known = state.log.find_conflict(message.hint_index, message.hint_term)
     progress.probe(min(message.match, known.index + 1))
 
 
@@ -253,13 +253,13 @@ def appended(state: State, index: int, term: int, config: Config | None, size: i
     assert term == state.term, f"an entry of term {term} in term {state.term}"
     assert index == state.log.last_index + 1, f"entry {index} after {state.log.last_index}"
     if config is not None:
-        refusal = check_config(state, config)
-        assert refusal is None, refusal
+        reason = check_config(state, config)
+        assert reason is None, reason
     state.log.append(term, size)
     state.transfer_sent = False  # the target needs this entry too before it campaigns
     if config is not None:
         state.add_config(index, config)
-        _watch_members(state)
+        _track_members(state)
 
 
 def advance_commit(state: State) -> None:
@@ -268,8 +268,8 @@ def advance_commit(state: State) -> None:
     if index <= state.commit or state.log.term_at(index) != state.term:
         return
     state.commit_to(index)
-    early, state.reads_early = state.reads_early, []
-    for context in early:
+    pending, state.pending_reads = state.pending_reads, []
+    for context in pending:
         read_index(state, context)
     if state.config_index <= state.commit and state.id not in state.config.voters:
         state.leaving = True
@@ -281,10 +281,10 @@ def advance_commit(state: State) -> None:
 def read_index(state: State, context: Any) -> None:
     """Confirm leadership with a heartbeat round that starts after the request (thesis §6.4)."""
     if not state.is_serving:
-        state.reads_early.append(context)
+        state.pending_reads.append(context)
         return
     state.reads.append((state.round + 1, state.commit, context))
-    want_round(state)
+    request_heartbeats(state)
 
 
 def _confirm_reads(state: State) -> None:
@@ -328,10 +328,10 @@ def _try_transfer(state: State) -> None:
 def _tick_transfer(state: State) -> None:
     if state.transferee is not None:
         state.transfer_ticks += 1
-        gone = state.transferee not in state.progress
-        if gone or state.transfer_ticks >= state.settings.election_ticks:
+        removed = state.transferee not in state.progress
+        if removed or state.transfer_ticks >= state.settings.election_ticks:
             state.transferee = None
-            state.takeover_wait = -_TAKEOVER_PATIENCE * state.settings.takeover_ticks
+            state.takeover_wait = -_TRANSFER_BACKOFF * state.settings.takeover_ticks
         return
     state.takeover_wait += 1
     caretaker = state.priority == 0

@@ -84,7 +84,7 @@ class LogTable:
         term = self.term_at(index)
         if term is None or index <= self.before.index:
             return
-        gone = self._bytes_at(index)
+        compacted_bytes = self._bytes_at(index)
         keep = bisect_right(self._firsts, index)
         if keep and (index < self.last_index):
             self._firsts, self._terms = self._firsts[keep - 1 :], self._terms[keep - 1 :]
@@ -93,7 +93,7 @@ class LogTable:
                 del self._firsts[0], self._terms[0]
         else:
             self._firsts, self._terms = [], []
-        self._marks.begin_with(index, gone)
+        self._marks.begin_with(index, compacted_bytes)
         self.before = Position(index, term)
 
     def runs(self, first: int, last: int) -> tuple[tuple[int, int], ...]:
@@ -125,7 +125,7 @@ class LogTable:
         at = bisect_right(self._firsts, index)
         return self._firsts[at] - 1 if at < len(self._firsts) else self.last_index
 
-    def last_within(self, index: int, term: int) -> Position:
+    def find_conflict(self, index: int, term: int) -> Position:
         """Return the last position at or before `index` whose term is at most `term`.
 
         A log that has `term` at `index` has no higher term before it, so it cannot match this log
@@ -133,14 +133,14 @@ class LogTable:
         """
         index = min(index, self.last_index)
         while index > self.before.index:
-            own = self.term_at(index)
-            assert own is not None
-            if own <= term:
-                return Position(index, own)
+            own_term = self.term_at(index)
+            assert own_term is not None
+            if own_term <= term:
+                return Position(index, own_term)
             index = self._firsts[bisect_right(self._firsts, index) - 1] - 1
         return self.before
 
-    def is_behind(self, index: int, term: int) -> bool:
+    def is_up_to_date(self, index: int, term: int) -> bool:
         """Return whether a log ending at (index, term) is at least as up-to-date (§5.4.1)."""
         return (term, index) >= (self.last_term, self.last_index)
 

@@ -32,7 +32,7 @@ class PeerProgress:
         snapshot_index: In SNAPSHOT, the index before the leader's log when that state began.
         window: The `(last index, bytes)` of each message in flight.
         window_bytes: Their total size.
-        commit_told: The highest commit index sent.
+        commit_sent: The highest commit index sent.
         round: The highest heartbeat round acknowledged.
         silent_ticks: Ticks since the peer's last message.
         gone: Whether its process appears to be down. Cleared by its next message.
@@ -46,7 +46,7 @@ class PeerProgress:
     snapshot_index: int = 0
     window: deque[tuple[int, int]] = field(default_factory=deque)
     window_bytes: int = 0
-    commit_told: int = 0
+    commit_sent: int = 0
     round: int = 0
     silent_ticks: int = 0
     gone: bool = False

@@ -87,9 +87,9 @@ class State:
         self.transfer_ticks = 0
         self.transfer_sent = False
         self.round = 0
-        self.round_wanted = False
+        self.heartbeats_requested = False
         self.reads: list[tuple[int, int, Any]] = []
-        self.reads_early: list[Any] = []
+        self.pending_reads: list[Any] = []
         self.leaving = False
         self.takeover_wait = 0
         self.resigned: Resignation | None = None
@@ -107,7 +107,7 @@ class State:
         self.read_states: list[ReadState] = []
         self.snapshots: list[SendSnapshot] = []
         self.progressed = False
-        self.draw_timeout()
+        self.reset_election_timer()
 
     # -- queries -----------------------------------------------------------------------------------
 
@@ -155,7 +155,7 @@ class State:
         return self.transferee is not None
 
     @property
-    def hears_leader(self) -> bool:
+    def has_active_leader(self) -> bool:
         """Whether a known leader made contact within the election timeout."""
         return self.leader is not None and self.elapsed < self.settings.election_ticks
 
@@ -239,7 +239,7 @@ class State:
 
     # -- timers ------------------------------------------------------------------------------------
 
-    def draw_timeout(self) -> None:
+    def reset_election_timer(self) -> None:
         """Restart the election timer with a new random timeout."""
         self.elapsed = 0
         ticks = self.settings.election_ticks
@@ -254,8 +254,8 @@ class State:
             self.begin_term(term)
         self.role = Role.FOLLOWER
         self.leader = leader
-        self.leave_roles()
-        self.draw_timeout()
+        self.reset_role_state()
+        self.reset_election_timer()
 
     def begin_term(self, term: int, vote: str | None = None) -> None:
         """Move to a later term, resetting the vote, the leader and the match index."""
@@ -265,7 +265,7 @@ class State:
         self.leader = None
         self.matched = self.acked = 0
 
-    def leave_roles(self) -> None:
+    def reset_role_state(self) -> None:
         """Discard the candidate and leader state, and fail the pending reads."""
         self.pre_votes = {}
         self.progress = {}
@@ -273,10 +273,10 @@ class State:
         self.transfer_sent = False
         self.leaving = False
         self.snapshots = []
-        contexts = [context for _, _, context in self.reads] + self.reads_early
+        contexts = [context for _, _, context in self.reads] + self.pending_reads
         self.read_states += [ReadState(context, None) for context in contexts]
-        self.reads, self.reads_early = [], []
-        self.round_wanted = False
+        self.reads, self.pending_reads = [], []
+        self.heartbeats_requested = False
         self.heartbeat_elapsed = 0
 
     # -- log ---------------------------------------------------------------------------------------

@@ -98,8 +98,8 @@ class Settings(Struct, frozen=True):
         heartbeat_ticks: The heartbeat interval.
         disk_ticks: A leader steps down if its log makes no durable progress for this long.
         takeover_ticks: How often a leader looks for a higher-priority member to transfer to.
-        hurry_ticks: The limit of the random delay in `campaign_now`, which keeps two members that
-            lose their leader at the same time from splitting the vote.
+        campaign_jitter_ticks: The limit of the random delay in `campaign_now`, which keeps two
+            members that lose their leader at the same time from splitting the vote.
         append_entries, append_bytes: Limits of one AppendEntries. A single entry may be larger.
         window_messages, window_bytes: Limits of the unacknowledged data in flight to one peer.
     """
@@ -108,7 +108,7 @@ class Settings(Struct, frozen=True):
     heartbeat_ticks: int = 3
     disk_ticks: int = 60
     takeover_ticks: int = 40
-    hurry_ticks: int = 3
+    campaign_jitter_ticks: int = 3
     append_entries: int = 4096
     append_bytes: int = 4 << 20
     window_messages: int = 64

@@ -43,11 +43,11 @@ if TYPE_CHECKING:
 _NO_UUID: Final = bytes(16)
 Change: TypeAlias = Coroutine[Any, Any, None]
 """A catalog change that starts when it is awaited."""
-Waiting: TypeAlias = Callable[[], AbstractContextManager[None]]
+WaitContext: TypeAlias = Callable[[], AbstractContextManager[None]]
 """Creates a context manager that is entered while an operation is blocked."""
 
 
-class Changes:
+class CatalogChanges:
     """The DDL operations of one engine.
 
     Attributes:
@@ -75,7 +75,7 @@ class Changes:
         """
         engine = self._engine
         wall_ms = engine.world.clock.now_ms()
-        placed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
+        addressed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
         # Encode first, so that an encoding error is raised before any writer is blocked.
         effects = [
             b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
@@ -91,7 +91,7 @@ class Changes:
             latch.open()
 
         def effect() -> None:
-            for ns, uuid, change in placed:
+            for ns, uuid, change in addressed:
                 engine.catalog.apply(ns, uuid, change, wall_ms)
             if extra is not None:
                 extra()
@@ -107,16 +107,16 @@ class Changes:
         await engine.committed(index)
 
     @asynccontextmanager
-    async def _alone(self, *names: str) -> AsyncIterator[None]:
+    async def _exclusive(self, *names: str) -> AsyncIterator[None]:
         """Acquire the lock once no transaction uses any of these collections or databases.
 
         The lock is not held during the wait, because a transaction that creates collections needs
         it to commit.
         """
         transactions = self._engine.transactions
-        with transactions.held_off(names):
+        with transactions.block_new_use(names):
             while True:
-                await transactions.end_of_use(names)
+                await transactions.wait_until_unused(names)
                 await self.lock.acquire()
                 if transactions.using(names) is None:
                     break
@@ -150,7 +150,7 @@ class Changes:
 
     async def drop(self, c: Collection, ns: str, by: str = "") -> None:
         """Drop a collection. Its files are removed after the next checkpoint."""
-        async with self._alone(ns):
+        async with self._exclusive(ns):
             self._check(c, ns)
             await self._log([(c, _drop(c))], [c], by=by)
 
@@ -158,13 +158,13 @@ class Changes:
         self, db: str, known: Sequence[Collection] | None = None, by: str = ""
     ) -> None:
         """Drop a database's collections in one log entry, or only those in `known` if given."""
-        async with self._alone(db):
-            there = list(self._engine.catalog.by_name.get(db, {}).values())
-            collections = there if known is None else [c for c in there if c in known]
+        async with self._exclusive(db):
+            existing = list(self._engine.catalog.by_name.get(db, {}).values())
+            collections = existing if known is None else [c for c in existing if c in known]
             if not collections:
                 return
             changes: list[tuple[Collection, Document]] = [(c, _drop(c)) for c in collections]
-            if len(collections) == len(there):
+            if len(collections) == len(existing):
                 changes.append((make_collection(db, "$cmd", _NO_UUID, {}), {"dropDatabase": 1}))
             await self._log(changes, collections, by=by)
 
@@ -177,7 +177,7 @@ class Changes:
         """
         check_new_namespace(to_db, to_name)
         engine = self._engine
-        async with self._alone(ns, f"{to_db}.{to_name}"):
+        async with self._exclusive(ns, f"{to_db}.{to_name}"):
             self._check(c, ns)
             target = engine.collection(to_db, to_name)
             if target is c:
@@ -201,7 +201,7 @@ class Changes:
 
         `asked` is the client's request. It is logged for oplog readers even if nothing changes.
         """
-        async with self._alone(ns):
+        async with self._exclusive(ns):
             self._check(c, ns)
             if c.options is not old:
                 return False
@@ -222,7 +222,7 @@ class Changes:
         ns: str,
         spec: Document,
         progress: builds.Progress = None,
-        waiting: Waiting = nullcontext,
+        waiting: WaitContext = nullcontext,
     ) -> Index:
         """Build an index without blocking writes, then commit it.
 
@@ -238,21 +238,21 @@ class Changes:
         engine = self._engine
         self._check(c, ns)
         spec = specifications.check(spec)
-        while (ahead := _ahead(c, spec)) is not None:
+        while (blocker := _blocker(c, spec)) is not None:
             with waiting():
-                await ahead
+                await blocker
             self._check(c, ns)
         existing = self._existing(c, spec)
         if existing is not None:
-            existing.claims += 1
+            existing.ref_count += 1
             return existing
         index = make_index(c, spec, engine.world.clock.now_ms())
         try:
             with self._index_build_context(c):
                 await builds.build(c, index, engine.options.slice_documents, progress)
             with waiting():
-                async with self._alone(ns):
-                    builds.check_wanted(c, index)
+                async with self._exclusive(ns):
+                    builds.check_not_aborted(c, index)
                     await self._finish_index(c, index)
         finally:
             builds.abandon(c, index)
@@ -264,11 +264,11 @@ class Changes:
         try:
             yield
         except MongoError as error:
-            build, of = (
+            build, collection_uuid = (
                 Binary(value, UUID_SUBTYPE).as_uuid()
                 for value in (self._engine.world.random.uuid(), c.uuid)
             )
-            context = f"Index build failed: {build}: Collection {c.ns} ( {of} )"
+            context = f"Index build failed: {build}: Collection {c.ns} ( {collection_uuid} )"
             raise error.with_context(context) from error
 
     def _existing(self, c: Collection, spec: Document) -> Index | None:
@@ -302,7 +302,7 @@ class Changes:
             await builds.stop(c.building[name])
             if name not in c.indexes:  # the build was aborted before it finished
                 return
-        async with self._alone(ns):
+        async with self._exclusive(ns):
             self._check(c, ns)
             if name not in c.indexes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{name}]")
@@ -313,9 +313,9 @@ class Changes:
 
     async def rollback_index(self, c: Collection, index: Index) -> None:
         """Release one command's reference to an index; drop the index if it was the last."""
-        async with self._alone(c.ns):
-            index.claims -= 1
-            if not c.dropped and c.indexes.get(index.name) is index and not index.claims:
+        async with self._exclusive(c.ns):
+            index.ref_count -= 1
+            if not c.dropped and c.indexes.get(index.name) is index and not index.ref_count:
                 change: Document = {"dropIndexes": c.name, "index": index.name, "spec": index.spec}
                 await self._log([(c, change)], [c])
 
@@ -326,7 +326,7 @@ class Changes:
 
         A value of False or None removes the option.
         """
-        async with self._alone(ns):
+        async with self._exclusive(ns):
             self._check(c, ns)
             if name not in c.indexes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"cannot find index {name} for ns {c.ns}")
@@ -371,7 +371,7 @@ def _drop(c: Collection) -> Document:
     return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name}
 
 
-def _ahead(c: Collection, spec: Document) -> Awaitable[None] | None:
+def _blocker(c: Collection, spec: Document) -> Awaitable[None] | None:
     """Return what a new index build must wait for before it checks the existing indexes.
 
     That is a catalog change in progress, or the build of an identical or conflicting index.

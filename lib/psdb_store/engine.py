@@ -40,7 +40,7 @@ from psdb_store.log.raft_log import RaftLog
 from psdb_store.options import StoreOptions
 from psdb_store.records import record
 from psdb_store.records.collection import Collection
-from psdb_store.records.excerpts import Excerpts
+from psdb_store.records.excerpts import ScanCache
 from psdb_store.records.read_view import ReadView
 from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.open import OpenTransactions
@@ -62,7 +62,7 @@ class Engine:
         member: This member's id, Raft term and vote.
         state, catalog, sessions, versions: The in-memory state built from the log.
         journal: The files of the write-ahead log.
-        cold: The cache that evicts checkpointed records and reads them back.
+        record_cache: The cache that evicts checkpointed records and reads them back.
         schedule: Triggers background checkpoints.
         catalog_lock: Held by the catalog change in progress.
         transactions: The open transactions.
@@ -74,7 +74,7 @@ class Engine:
         dbpath: str,
         clock: HybridClock,
         options: StoreOptions,
-        found: Recovered,
+        recovered: Recovered,
         release_lock: Callable[[], None],
     ) -> None:
         self.world = world
@@ -82,34 +82,36 @@ class Engine:
         self.dbpath = dbpath
         self.clock = clock
         self.options = options
-        self.member = found.member
-        self.state = state = found.state
+        self.member = recovered.member
+        self.state = state = recovered.state
         self.catalog = state.catalog
         self.sessions = state.sessions
         self.versions = versions = state.versions
-        self.cold = found.cold
-        self.journal = journal = found.journal
-        self.schedule = CheckpointSchedule(options, found.log_bytes)
-        self.writer = LogWriter(world, clock, journal, state, self.schedule, found.member.term)
+        self.record_cache = recovered.record_cache
+        self.journal = journal = recovered.journal
+        self.schedule = CheckpointSchedule(options, recovered.log_bytes)
+        self.writer = LogWriter(world, clock, journal, state, self.schedule, recovered.member.term)
         self.raft_log = RaftLog(
             journal,
             state,
             self.writer,
             self.schedule,
             alone=options.alone,
-            saved_format=found.saved_format,
-            recovered_terms=found.terms,
+            saved_format=recovered.saved_format,
+            recovered_terms=recovered.terms,
         )
         self.log_reader = LogReader(journal, versions)
-        self.checkpointer = Checkpointer(self, found.saved, found.next_file, found.session_file)
+        self.checkpointer = Checkpointer(
+            self, recovered.saved, recovered.next_file, recovered.session_file
+        )
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
-        self._changes = catalog_changes.Changes(self)
+        self._changes = catalog_changes.CatalogChanges(self)
         self.catalog_lock = self._changes.lock
         self.transactions = OpenTransactions(self)
-        self.catalog.on_name_left = self.transactions.name_left
+        self.catalog.on_namespace_removed = self.transactions.namespace_removed
         self._release_lock = release_lock
-        self._warming: asyncio.Task[None] | None = None
+        self._warm_up_task: asyncio.Task[None] | None = None
 
     # -- lifecycle -------------------------------------------------------------------------------
 
@@ -137,10 +139,10 @@ class Engine:
         release = _lock(world, dbpath)
         try:
             with collector.paused():
-                record.HOT.limit(min(record.CACHE_BYTES, options.cache_bytes // 8))
-                Excerpts.bytes_max = options.cache_bytes // 8
-                found = await recover(world, dbpath, clock, options)
-                engine = cls(world, dbpath, clock, options, found, release)
+                record.DOCUMENT_CACHE.set_limit(min(record.CACHE_BYTES, options.cache_bytes // 8))
+                ScanCache.bytes_max = options.cache_bytes // 8
+                recovered = await recover(world, dbpath, clock, options)
+                engine = cls(world, dbpath, clock, options, recovered, release)
                 await engine._begin()
         except BaseException:
             release()
@@ -156,8 +158,10 @@ class Engine:
             await self.committed(self.raft_log.begin_term(self.member.term))
         if options.background:
             self.schedule.begin(self._checkpoint_in_background)
-            warming = warm_up(self.world, self.cold, self.catalog, options.slice_documents)
-            self._warming = asyncio.get_running_loop().create_task(warming)
+            warm_up_task = warm_up(
+                self.world, self.record_cache, self.catalog, options.slice_documents
+            )
+            self._warm_up_task = asyncio.get_running_loop().create_task(warm_up_task)
 
     @property
     def is_closed(self) -> bool:
@@ -172,15 +176,15 @@ class Engine:
         self.schedule.stop()
         if not save:
             await self.checkpointer.abandon()
-        if self._warming is not None:
-            self._warming.cancel()
+        if self._warm_up_task is not None:
+            self._warm_up_task.cancel()
         await self.schedule.finish()
         try:
             if save and self.writer.failure is None:
                 await self.checkpoint()
         finally:
             await self.journal.close()
-            self.cold.close()
+            self.record_cache.close()
             self._release_lock()
 
     # -- catalog -------------------------------------------------------------------------------
@@ -240,9 +244,9 @@ class Engine:
         c: Collection,
         spec: Document,
         progress: Progress = None,
-        waiting: catalog_changes.Waiting = nullcontext,
+        waiting: catalog_changes.WaitContext = nullcontext,
     ) -> Coroutine[Any, Any, Index]:
-        """Build an index without blocking writes; see `Changes.create_index`."""
+        """Build an index without blocking writes; see `CatalogChanges.create_index`."""
         return self._changes.create_index(c, c.ns, spec, progress, waiting)
 
     def drop_index(self, c: Collection, name: str) -> Change:
@@ -309,7 +313,7 @@ class Engine:
         if index <= versions.commit_index:
             return
         if lone and self.options.alone and writer.failure is None:
-            self.journal.flush_here()
+            self.journal.flush_inline()
             if index <= versions.commit_index:
                 return
         if writer.failure is not None:
@@ -361,7 +365,7 @@ class Engine:
         """Save the state as of the end of the log to the data files."""
         try:
             await self.checkpointer.run()
-            self.transactions.forget_old_names()
+            self.transactions.prune_removed_namespaces()
             self.log.debug(1, 7100011, "A checkpoint is done", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")
@@ -373,8 +377,8 @@ class Engine:
             await self.checkpoint()
         except MongoError as error:
             # A failure caused by a step-down is harmless: the next checkpoint saves the state.
-            say = self.log.info if self.writer.failure is None else self.log.error
-            say(7100004, "A checkpoint failed", error=error.message)
+            log = self.log.info if self.writer.failure is None else self.log.error
+            log(7100004, "A checkpoint failed", error=error.message)
 
     def stats(self) -> Document:
         """Return the metrics for `serverStatus`. Sizes are in bytes."""

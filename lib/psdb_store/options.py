@@ -25,7 +25,7 @@ class StoreOptions(Struct, frozen=True):
         oplog_retention_ms: Log younger than this is retained regardless of size.
         checkpoint_log_bytes: Log growth that triggers a checkpoint.
         checkpoint_seconds: Interval between checkpoints, if anything was written.
-        quiet_seconds: Idle time after which the durable index is recorded in the log.
+        idle_seconds: Idle time after which the durable index is recorded in the log.
         pad_after_writes: Writes without an idle period after which the log is preallocated.
         pad_bytes: Bytes preallocated at a time.
         slice_documents: Documents that a long operation handles between yields to the event loop.
@@ -49,7 +49,7 @@ class StoreOptions(Struct, frozen=True):
     oplog_retention_ms: int = 0
     checkpoint_log_bytes: int = 64 * 1024 * 1024
     checkpoint_seconds: float = 60.0
-    quiet_seconds: float = 0.1
+    idle_seconds: float = 0.1
     pad_after_writes: int = 16
     pad_bytes: int = 64 * 1024
     slice_documents: int = YIELD_DOCUMENTS

@@ -12,7 +12,7 @@ from psdb_base.session_id import SessionId
 from psdb_store.files.file_writer import remove_orphans
 from psdb_store.files.loading import load_collections
 from psdb_store.files.manifest import (
-    entries_of,
+    entry_format_of,
     files_of,
     membership_of,
     position_of,
@@ -21,7 +21,7 @@ from psdb_store.files.manifest import (
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.journal import Journal
-from psdb_store.log.recovery import Opened, open_journal, recovered_terms, report
+from psdb_store.log.recovery import RecoveredJournal, open_journal, recovered_terms, report
 from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_store.records.record_cache import RecordCache
@@ -37,7 +37,7 @@ class Recovered:
     Attributes:
         member: The member's id, term and vote.
         state: The state after replay.
-        cold: The record cache.
+        record_cache: The record cache.
         saved: Log position of the checkpoint.
         saved_format: Format of the last checkpointed entry.
         next_file: Number of the next data file.
@@ -49,7 +49,7 @@ class Recovered:
     member: HardState
     state: StateMachine
     journal: Journal
-    cold: RecordCache
+    record_cache: RecordCache
     saved: Position
     saved_format: int
     next_file: int
@@ -68,8 +68,8 @@ async def recover(
     saved = position_of(manifest)
     stamp = manifest["time"]["$timestamp"]
     state = StateMachine(clock, options, saved, Timestamp(stamp["t"], stamp["i"]))
-    cold = RecordCache(world.disk, dbpath, options.cache_bytes)
-    session_file = await _load(world, cold, manifest, state, options)
+    record_cache = RecordCache(world.disk, dbpath, options.cache_bytes)
+    session_file = await _load(world, record_cache, manifest, state, options)
     state.prepared.load(manifest["prepared"], saved.index, state.last_wall)
     opened = await open_journal(world, f"{dbpath}/journal", options, saved)
     await _replay(opened, state, member, options)
@@ -80,9 +80,9 @@ async def recover(
         member,
         state,
         opened.journal,
-        cold,
+        record_cache,
         saved,
-        entries_of(manifest),
+        entry_format_of(manifest),
         manifest["nextFile"],
         session_file,
         sum(map(len, opened.lines)),
@@ -92,19 +92,21 @@ async def recover(
 
 async def _load(
     world: World,
-    cold: RecordCache,
+    record_cache: RecordCache,
     manifest: dict[str, Any],
     state: StateMachine,
     options: StoreOptions,
 ) -> SessionFile:
     """Load the collections and sessions listed in the manifest."""
     await load_collections(
-        world, cold, state.catalog, manifest["collections"], options, state.last_at
+        world, record_cache, state.catalog, manifest["collections"], options, state.last_at
     )
     session_file = SessionFile()
     for row in manifest["sessions"]:
         if "path" in row:
-            session_file = await load_sessions(world.disk, cold, row, options, state.sessions)
+            session_file = await load_sessions(
+                world.disk, record_cache, row, options, state.sessions
+            )
         else:  # manifest format 1 stored sessions inline
             state.sessions.put(SessionId.from_json(row["lsid"]), session_record(row))
     membership = membership_of(manifest)
@@ -114,11 +116,11 @@ async def _load(
 
 
 async def _replay(
-    opened: Opened, state: StateMachine, member: HardState, options: StoreOptions
+    opened: RecoveredJournal, state: StateMachine, member: HardState, options: StoreOptions
 ) -> None:
     """Replay the log after the checkpoint, using the same code as a follower."""
     for line in opened.lines:
-        state.take_in(line)
+        state.enqueue(line)
     if options.alone and state.memberships:
         # Check before applying or writing anything: a standalone member would commit entries that
         # the replica set may never commit.

@@ -65,7 +65,7 @@ class StateMachine:
         """`last_at` as a timestamp."""
         return time_of(self.last_at)
 
-    def take_in(self, line: bytes) -> None:
+    def enqueue(self, line: bytes) -> None:
         """Queue a log entry to be applied later."""
         self.applier.add(line)
         if is_membership(line):

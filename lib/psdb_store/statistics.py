@@ -19,13 +19,13 @@ RECORD_OVERHEAD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
 
 
-def sizes(catalog: Catalog, cold: RecordCache) -> Document:
+def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
     """Return the data, index and cache sizes."""
     collections = catalog.all()
     documents = sum(c.count for c in collections)
     data_bytes = sum(c.data_size_bytes for c in collections)
     index_bytes = sum(c.index_size_bytes for c in collections)
-    record_bytes = data_bytes - cold.cold_bytes
+    record_bytes = data_bytes - record_cache.evicted_bytes
     return {
         "collections": len(collections),
         "documents": Int64(documents),
@@ -33,15 +33,15 @@ def sizes(catalog: Catalog, cold: RecordCache) -> Document:
         "storageSize": Int64(sum(c.storage_size_bytes for c in collections)),
         "indexSize": Int64(index_bytes),
         "cache": {
-            "maxBytes": Int64(cold.bytes_max),
+            "maxBytes": Int64(record_cache.bytes_max),
             "recordBytes": Int64(record_bytes),
-            "unsavedRecordBytes": Int64(record_bytes - cold.resident_bytes),
+            "unsavedRecordBytes": Int64(record_bytes - record_cache.resident_bytes),
             "recordOverheadBytes": Int64(documents * RECORD_OVERHEAD_BYTES),
             "indexBytes": Int64(index_bytes),
-            "coldRecords": Int64(cold.records),
-            "coldBytes": Int64(cold.cold_bytes),
-            "recordsReadBack": Int64(cold.reads),
-            "recordsEvicted": Int64(cold.evictions),
+            "coldRecords": Int64(record_cache.records),
+            "coldBytes": Int64(record_cache.evicted_bytes),
+            "recordsReadBack": Int64(record_cache.reads),
+            "recordsEvicted": Int64(record_cache.evictions),
         },
     }
 
@@ -62,7 +62,7 @@ def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> 
 def of_engine(engine: Engine) -> Document:
     """Return all metrics of an engine."""
     return {
-        **sizes(engine.catalog, engine.cold),
+        **sizes(engine.catalog, engine.record_cache),
         "log": log(engine.journal, engine.versions, engine.commit_index, engine.writer.term),
         "checkpoint": {
             "index": Int64(engine.checkpointer.position.index),

@@ -24,7 +24,7 @@ from psdb_store.indexes.maintenance import plan_change, plan_keys
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
-from psdb_store.records.batches import insert_batch, takes_batch
+from psdb_store.records.batches import insert_batch, supports_batch_insert
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -39,13 +39,22 @@ EXACT_PREFIX: Final = b'{"$psdbExact"'
 class WriteUnit:
     """The writes of one log entry; see `Engine.unit`. As a context manager it aborts on exit."""
 
-    __slots__ = ("_applied", "_at", "_by", "_effects", "_keyed", "_open", "_statements", "_writer")
+    __slots__ = (
+        "_applied",
+        "_at",
+        "_by",
+        "_cached_key",
+        "_effects",
+        "_open",
+        "_statements",
+        "_writer",
+    )
 
     def __init__(
         self, writer: LogWriter, at: int, by: str, unsharded: Collection | None = None
     ) -> None:
         self._by = by
-        self._keyed: tuple[Collection | None, KeyPattern | None] = unsharded, None
+        self._cached_key: tuple[Collection | None, KeyPattern | None] = unsharded, None
         self._writer = writer
         self._at = at
         self._open = True
@@ -85,11 +94,11 @@ class WriteUnit:
         if id_key in c.ids:
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
         planned = plan_keys(c, doc, rid) if c.secondary else None
-        claims = c.claims
-        if claims is not None:
-            claims.check_keys(c.indexes["_id_"], (id_key,), self._by)
+        intents = c.claims
+        if intents is not None:
+            intents.check_keys(c.indexes["_id_"], (id_key,), self._by)
             for index, keys, _ in planned or ():
-                claims.check_keys(index, keys, self._by)
+                intents.check_keys(index, keys, self._by)
         line = line or document_line(raw, doc)
         record = Record(rid, raw, self._at)
         if line.startswith(EXACT_PREFIX):
@@ -117,7 +126,7 @@ class WriteUnit:
         In that case none is inserted.
         """
         self._check(c)
-        if not takes_batch(c):
+        if not supports_batch_insert(c):
             mark = self.savepoint()
             try:
                 for raw, doc, line in zip(raws, docs, lines, strict=True):
@@ -126,14 +135,14 @@ class WriteUnit:
                 self.rollback_to(mark)
                 return False
             return True
-        said = effects.all_inserted(
+        encoded = effects.all_inserted(
             c, docs, lines, None if self._writer.entry_format == 1 else self._shard_key(c)
         )
         applied = insert_batch(c, raws, docs, lines, self._at)
         if applied is None:
             return False
         self._applied += applied
-        self._effects += said
+        self._effects += encoded
         return True
 
     def update(
@@ -165,20 +174,20 @@ class WriteUnit:
             doc = decode(raw)
         if old_doc is None:
             old_doc = record.document()
-        claims = c.claims
-        if claims is not None:
-            claims.check_record(rid, self._by)
+        intents = c.claims
+        if intents is not None:
+            intents.check_record(rid, self._by)
         planned = plan_change(c, old_doc, doc, rid) if c.secondary else None
-        if claims is not None:
+        if intents is not None:
             for index, _, added, _ in planned or ():
-                claims.check_keys(index, added, self._by)
+                intents.check_keys(index, added, self._by)
         if self._writer.entry_format == 1:
-            line, effect = effects.updated_first(c, rid, raw, doc, old_doc)
+            line, effect = effects.updated_format_1(c, rid, raw, doc, old_doc)
         else:
             key = key_line(self._shard_key(c), doc)
             line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
-            if c.options and c.keeps_images:
-                effect = effects.with_image(effect, record.raw, old_doc)
+            if c.options and c.keeps_pre_images:
+                effect = effects.with_pre_image(effect, record.raw, old_doc)
         # A plain diff applied to a plain document gives a plain document.
         plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
         new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
@@ -209,8 +218,8 @@ class WriteUnit:
         else:
             key = key_line(self._shard_key(c), doc)
             effect = effects.deleted(c, rid, key, by)
-            if c.keeps_images:
-                effect = effects.with_image(effect, record.raw, doc)
+            if c.keeps_pre_images:
+                effect = effects.with_pre_image(effect, record.raw, doc)
             self._effects.append(effect)
 
     def put(self, c: Collection, doc: Document) -> None:
@@ -240,10 +249,10 @@ class WriteUnit:
 
     def _shard_key(self, c: Collection) -> KeyPattern | None:
         """Return a collection's shard key, cached for consecutive writes to that collection."""
-        keyed = self._keyed
-        if keyed[0] is not c:
-            keyed = self._keyed = c, self._writer.shard_key(c)
-        return keyed[1]
+        cached = self._cached_key
+        if cached[0] is not c:
+            cached = self._cached_key = c, self._writer.shard_key(c)
+        return cached[1]
 
     def statement(self, stmt_id: int, result: Document) -> None:
         """Record the result of one statement of a retryable write."""

@@ -18,7 +18,7 @@ from typing import Final
 
 _THRESHOLDS: Final = (700, 10, 5)
 """These allow at most one full collection per 46,000 or so new containers."""
-_LEFT_MAX: Final = 20_000
+_SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 
 
@@ -37,17 +37,17 @@ def keep_short() -> None:
     """Keep pauses short for the rest of the process by freezing full collections' survivors."""
     set_apart()
     gc.set_threshold(*_THRESHOLDS)
-    gc.callbacks.append(_collected)
+    gc.callbacks.append(_on_collection)
 
 
-def _collected(phase: str, info: dict[str, int]) -> None:
+def _on_collection(phase: str, info: dict[str, int]) -> None:
     if phase == "stop" and info["generation"] == 2:
-        if len(gc.get_objects(generation=2)) > _LEFT_MAX:
+        if len(gc.get_objects(generation=2)) > _SURVIVORS_MAX:
             gc.freeze()
 
 
 @contextmanager
-def building() -> Iterator[None]:
+def freezing() -> Iterator[None]:
     """Freeze the objects created in the block without visiting them. They must have no cycles."""
     set_apart()
     with paused():

@@ -20,14 +20,14 @@ from typing import Final
 
 from psdb_base.limits import CONNECTIONS_MAX
 
-HELD_BACK: Final = 32
+SPARE_DESCRIPTORS: Final = 32
 CLIENTS_SHARE: Final = 0.8
 _FILES: Final = 64
 """Descriptors budgeted for data files, logs and listening sockets."""
 _SERVER_CONNECTIONS_MIN: Final = 16
 _WAIT_SECONDS_MAX: Final = 60.0
 _PAUSE_SECONDS: Final = 0.05
-_TRIED: Final = (1_048_576, 65_536, 24_576, 10_240)
+_FALLBACK_LIMITS: Final = (1_048_576, 65_536, 24_576, 10_240)
 """Limits to try if the hard limit is infinite. macOS then rejects values above a kernel limit."""
 
 
@@ -36,7 +36,7 @@ def raise_limit() -> int:
     import resource
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = _TRIED if hard == resource.RLIM_INFINITY else (hard,)
+    wanted = _FALLBACK_LIMITS if hard == resource.RLIM_INFINITY else (hard,)
     for limit in wanted:
         if soft != resource.RLIM_INFINITY and limit > soft:
             try:
@@ -54,27 +54,27 @@ def client_limit(limit: int, wanted: int = CONNECTIONS_MAX) -> int:
 
 def server_limit(limit: int) -> int:
     """Return the connection limit per remote server, from the descriptors that clients leave."""
-    left = limit - client_limit(limit) - HELD_BACK - _FILES
+    left = limit - client_limit(limit) - SPARE_DESCRIPTORS - _FILES
     return max(_SERVER_CONNECTIONS_MIN, min(left, CONNECTIONS_MAX))
 
 
 class Reserve:
     """The spare file descriptors. Usable from any thread."""
 
-    def __init__(self, size: int = HELD_BACK) -> None:
+    def __init__(self, size: int = SPARE_DESCRIPTORS) -> None:
         self._size = size
-        self._held: list[int] = []
+        self._spares: list[int] = []
 
     @property
-    def is_whole(self) -> bool:
+    def is_full(self) -> bool:
         """Whether all spares are available."""
-        return len(self._held) >= self._size
+        return len(self._spares) >= self._size
 
     def fill(self) -> None:
         """Reopen as many of the missing spares as possible."""
-        while not self.is_whole:
+        while not self.is_full:
             try:
-                self._held.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
+                self._spares.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
             except OSError:
                 return
 
@@ -87,7 +87,7 @@ class Reserve:
             except OSError as error:
                 if error.errno not in (errno.EMFILE, errno.ENFILE):
                     raise
-                if not self._give_up():
+                if not self._release_spare():
                     if threading.current_thread() is threading.main_thread():
                         raise
                     if time.monotonic() > end:
@@ -97,12 +97,12 @@ class Reserve:
     def close(self, descriptor: int) -> None:
         """Close a file and refill the reserve."""
         os.close(descriptor)
-        if not self.is_whole:
+        if not self.is_full:
             self.fill()
 
-    def _give_up(self) -> bool:
+    def _release_spare(self) -> bool:
         try:
-            os.close(self._held.pop())
+            os.close(self._spares.pop())
         except IndexError:
             return False
         return True

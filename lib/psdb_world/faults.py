@@ -65,51 +65,51 @@ def with_faults(world: World) -> World:
 # -- the network -----------------------------------------------------------------------------------
 
 
-class _Way:
+class _Direction:
     """One direction of a connection: delivers events in order, delayed or blocked as needed."""
 
     def __init__(self, faults: Faults, address: Address) -> None:
         self._faults = faults
         self._address = address
-        self._held: deque[tuple[float, Callable[[Any], object], Any]] = deque()
+        self._queue: deque[tuple[float, Callable[[Any], object], Any]] = deque()
         self._timer: asyncio.TimerHandle | None = None
 
-    def carry(self, deliver: Callable[[Any], object], what: Any) -> None:
-        """Call `deliver(what)` once the faults allow it."""
+    def send(self, deliver: Callable[[Any], object], event: Any) -> None:
+        """Call `deliver(event)` once the faults allow it."""
         faults = self._faults
-        if not self._held and not faults.delay_seconds and self._address not in faults.cut_off:
-            deliver(what)
+        if not self._queue and not faults.delay_seconds and self._address not in faults.cut_off:
+            deliver(event)
             return
         due = asyncio.get_running_loop().time() + faults.delay_seconds
-        self._held.append((due, deliver, what))
-        self.go_on()
+        self._queue.append((due, deliver, event))
+        self.deliver_due()
 
-    def go_on(self) -> None:
+    def deliver_due(self) -> None:
         """Deliver the events that are due, and schedule the rest."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         loop = asyncio.get_running_loop()
-        while self._held and self._address not in self._faults.cut_off:
-            due, deliver, what = self._held[0]
+        while self._queue and self._address not in self._faults.cut_off:
+            due, deliver, event = self._queue[0]
             if due > loop.time():
-                self._timer = loop.call_at(due, self.go_on)
+                self._timer = loop.call_at(due, self.deliver_due)
                 return
-            self._held.popleft()
-            deliver(what)
+            self._queue.popleft()
+            deliver(event)
 
     def silent_since(self) -> float | None:
         """Return the due time of the oldest undelivered event, if any."""
-        return self._held[0][0] if self._held else None
+        return self._queue[0][0] if self._queue else None
 
     def close(self) -> None:
         """Discard the undelivered events."""
-        self._held.clear()
+        self._queue.clear()
         if self._timer is not None:
             self._timer.cancel()
 
 
-class _Line(asyncio.Protocol):
+class _FaultyConnection(asyncio.Protocol):
     """A proxy between a transport and its protocol. To the protocol it acts as the transport."""
 
     def __init__(
@@ -119,7 +119,7 @@ class _Line(asyncio.Protocol):
         self._silent_seconds = silent_seconds
         self._faults = faults
         self._address = address
-        self._out, self._in = _Way(faults, address), _Way(faults, address)
+        self._out, self._in = _Direction(faults, address), _Direction(faults, address)
         self._transport: asyncio.Transport = cast("asyncio.Transport", None)
         self._silence: asyncio.TimerHandle | None = None
         self._ended = False
@@ -132,23 +132,23 @@ class _Line(asyncio.Protocol):
         self._protocol.connection_made(cast("asyncio.Transport", self))
 
     def data_received(self, data: bytes) -> None:
-        self._in.carry(self._protocol.data_received, data)
+        self._in.send(self._protocol.data_received, data)
 
     def eof_received(self) -> None:
-        self._in.carry(lambda _: self._protocol.eof_received(), None)
+        self._in.send(lambda _: self._protocol.eof_received(), None)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Report the loss with the usual delay, unless this side closed the connection."""
         if self._ended:
             self._lost(exc)
         else:
-            self._in.carry(self._lost, exc)
+            self._in.send(self._lost, exc)
 
     # Called by the wrapped protocol.
 
     def write(self, data: bytes) -> None:
         """Send data. As with TCP, the connection fails if it stays unacknowledged too long."""
-        self._out.carry(self._transport.write, data)
+        self._out.send(self._transport.write, data)
         if self._silence is None and self._out.silent_since() is not None:
             loop = asyncio.get_running_loop()
             self._silence = loop.call_later(self._silent_seconds, self._check_silence)
@@ -168,8 +168,8 @@ class _Line(asyncio.Protocol):
     # Fault handling.
 
     def _changed(self) -> None:
-        self._out.go_on()
-        self._in.go_on()
+        self._out.deliver_due()
+        self._in.deliver_due()
 
     def _check_silence(self) -> None:
         self._silence = None
@@ -223,7 +223,7 @@ class FaultyNetwork:
         await self._network.connect(
             host,
             port,
-            lambda: _Line(protocol, self._faults, address, silent_seconds),
+            lambda: _FaultyConnection(protocol, self._faults, address, silent_seconds),
             silent_seconds=silent_seconds,
         )
         return protocol
@@ -261,12 +261,12 @@ class _FaultyLiveness:
 
     def _forward(self) -> None:
         if self._greeting is not None:
-            reached = {
+            reachable = {
                 address: message
                 for address, message in self._messages.items()
                 if address not in self._faults.cut_off
             }
-            self._liveness.send(reached, self._greeting)
+            self._liveness.send(reachable, self._greeting)
 
 
 # -- the disk --------------------------------------------------------------------------------------

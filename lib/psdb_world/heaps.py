@@ -11,9 +11,9 @@ import ctypes
 import os
 from typing import Any, Final
 
-MUCH_BYTES: Final = 32 * 2**20
+TRIM_BYTES_MIN: Final = 32 * 2**20
 """Trim only when this much is free. That blocks allocation in other threads for about 10 ms."""
-LARGE_BYTES: Final = 2**20
+MMAP_BYTES_MIN: Final = 2**20
 """Blocks of at least this size use `mmap`. By default glibc raises this threshold over time."""
 _MMAP_THRESHOLD: Final = -3
 _TRIM_THRESHOLD: Final = -1
@@ -37,14 +37,14 @@ class Glibc:
 
     def __init__(self) -> None:
         library: Any = ctypes.CDLL(None)
-        library.mallopt(_MMAP_THRESHOLD, LARGE_BYTES)
-        library.mallopt(_TRIM_THRESHOLD, 16 * LARGE_BYTES)
+        library.mallopt(_MMAP_THRESHOLD, MMAP_BYTES_MIN)
+        library.mallopt(_TRIM_THRESHOLD, 16 * MMAP_BYTES_MIN)
         self._trim = library.malloc_trim
         self._trim.argtypes = [ctypes.c_size_t]
         self._mallinfo2 = getattr(library, "mallinfo2", None)  # since glibc 2.33
         if self._mallinfo2 is not None:
             self._mallinfo2.restype = _Mallinfo2
-        self._beside: int | None = None
+        self._overhead: int | None = None
 
     def give_back(self) -> int:
         """Trim the heaps if enough memory is free; return the decrease in resident size.
@@ -53,14 +53,14 @@ class Glibc:
         tracks how much the resident size minus the allocated bytes has grown since the last trim.
         """
         before = resident_bytes()
-        beside = before - self._used()
-        if self._beside is not None:
-            self._beside = min(self._beside, beside)
-            if beside - self._beside < MUCH_BYTES:
+        overhead = before - self._used()
+        if self._overhead is not None:
+            self._overhead = min(self._overhead, overhead)
+            if overhead - self._overhead < TRIM_BYTES_MIN:
                 return 0
         self._trim(0)
         after = resident_bytes()
-        self._beside = after - self._used()
+        self._overhead = after - self._used()
         return max(0, before - after)
 
     def _used(self) -> int:

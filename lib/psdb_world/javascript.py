@@ -24,7 +24,7 @@ SLOTS_MAX: Final = 8
 """The number of operations that can run scripts concurrently. Others wait."""
 _PROGRAM: Final = str(Path(__file__).parent / "script_worker")
 START_SECONDS: Final = 10.0
-ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
+REPLY_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class ScriptError(OSError):
@@ -59,7 +59,7 @@ class Slot:
                 self.kill()
                 raise TimeoutError
             size = int.from_bytes(self._read(process, 4), "little")
-            if size > ANSWER_BYTES_MAX:
+            if size > REPLY_BYTES_MAX:
                 self.kill()
                 raise ScriptError("the script's result is too large")
             return self._read(process, size).decode("utf-8", "surrogatepass")
@@ -124,13 +124,13 @@ class RealScripts:
         while not self._idle:
             if len(self._all) < self._slots:
                 return self._new_slot()
-            turn = asyncio.get_running_loop().create_future()
-            self._waiting.append(turn)
+            waiter = asyncio.get_running_loop().create_future()
+            self._waiting.append(waiter)
             try:
-                await turn
+                await waiter
             except asyncio.CancelledError:
-                if turn in self._waiting:
-                    self._waiting.remove(turn)
+                if waiter in self._waiting:
+                    self._waiting.remove(waiter)
                 else:
                     self._wake()
                 raise
@@ -160,7 +160,7 @@ class RealScripts:
 
     def _wake(self) -> None:
         while self._waiting and self._idle:
-            turn = self._waiting.pop(0)
-            if not turn.done():
-                turn.set_result(None)
+            waiter = self._waiting.pop(0)
+            if not waiter.done():
+                waiter.set_result(None)
                 return

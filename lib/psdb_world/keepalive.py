@@ -25,12 +25,12 @@ _DARWIN_DROP_TIME: Final = 0x80
 """macOS's `TCP_RXT_CONNDROPTIME`, which the `socket` module does not define."""
 
 
-def watch_clients(listening: Any) -> None:
+def configure_listener(listening: Any) -> None:
     """Enable keepalive on a listening socket. Accepted sockets inherit the options."""
     _keep_alive(listening, _CLIENTS_IDLE_SECONDS)
 
 
-def watch_server(connected: Any, silent_seconds: float = SILENT_SECONDS_MAX) -> None:
+def configure_outgoing(connected: Any, silent_seconds: float = SILENT_SECONDS_MAX) -> None:
     """Enable keepalive on a connection to another server, with a timeout of `silent_seconds`."""
     _keep_alive(connected, _SERVERS_IDLE_SECONDS)
     if hasattr(socket, "TCP_USER_TIMEOUT"):
@@ -41,8 +41,8 @@ def watch_server(connected: Any, silent_seconds: float = SILENT_SECONDS_MAX) -> 
         connected.setsockopt(socket.IPPROTO_TCP, _DARWIN_DROP_TIME, round(silent_seconds))
 
 
-def _keep_alive(one: Any, idle_seconds: int) -> None:
-    one.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+def _keep_alive(sock: Any, idle_seconds: int) -> None:
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for names, value in (
         (("TCP_KEEPIDLE", "TCP_KEEPALIVE"), idle_seconds),
         (("TCP_KEEPINTVL",), _PROBE_SECONDS),
@@ -50,4 +50,4 @@ def _keep_alive(one: Any, idle_seconds: int) -> None:
     ):
         option = next((getattr(socket, name) for name in names if hasattr(socket, name)), None)
         if option is not None:
-            one.setsockopt(socket.IPPROTO_TCP, option, value)
+            sock.setsockopt(socket.IPPROTO_TCP, option, value)

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 _HANGS_SECONDS: Final = 15.0
-_LOOK_SECONDS: Final = 0.5
+_PROBE_SECONDS: Final = 0.5
 _EXIT_CODE: Final = 1
 
 
@@ -38,28 +38,30 @@ def _watch(
 ) -> None:
     while os.read(descriptor, 4096):
         pass
-    ask = stop
-    while _does(loop, ask, seconds):
-        ask = _nothing
-        time.sleep(_LOOK_SECONDS)
+    callback = stop
+    while _runs_in_time(loop, callback, seconds):
+        callback = _noop
+        time.sleep(_PROBE_SECONDS)
     os._exit(_EXIT_CODE)
 
 
-def _does(loop: asyncio.AbstractEventLoop, what: Callable[[], None], seconds: float) -> bool:
+def _runs_in_time(
+    loop: asyncio.AbstractEventLoop, callback: Callable[[], None], seconds: float
+) -> bool:
     """Return whether the loop runs a callback in time. A closed loop counts as a timeout."""
     done = threading.Event()
 
-    def do() -> None:
-        what()
+    def run() -> None:
+        callback()
         done.set()
 
     try:
-        loop.call_soon_threadsafe(do)
+        loop.call_soon_threadsafe(run)
     except RuntimeError:
         time.sleep(seconds)
         return False
     return done.wait(seconds)
 
 
-def _nothing() -> None:
+def _noop() -> None:
     """A no-op callback that probes whether the loop is responsive."""

@@ -20,20 +20,20 @@ from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from psdb_base.errors import MongoError
-from psdb_world.keepalive import watch_server
+from psdb_world.keepalive import configure_outgoing
 from psdb_world.polling import readable
 
 if TYPE_CHECKING:
     from psdb_world.tls import Tls
 
 STALL_SECONDS_MAX: Final = 10.0
-_PULSE_SECONDS: Final = 0.1
+_INTERVAL_SECONDS: Final = 0.1
 _CONNECT_SECONDS: Final = 0.3
-_AGAIN_SECONDS: Final = 2.0
+_RECONNECT_SECONDS: Final = 2.0
 _SEND_SECONDS: Final = 0.1
 _SILENT_SECONDS_MAX: Final = 3.0
 
-_SAID_BYTES_MAX: Final = 65536
+_READ_BYTES: Final = 65536
 
 Address: TypeAlias = tuple[str, int]
 Exchange: TypeAlias = Generator[bytes, bytes, object]
@@ -44,14 +44,14 @@ class _Peer:
 
     def __init__(self, address: Address, exchange: Exchange, tls: Tls | None) -> None:
         self._socket = socket.create_connection(address, _CONNECT_SECONDS)
-        watch_server(self._socket, _SILENT_SECONDS_MAX)
+        configure_outgoing(self._socket, _SILENT_SECONDS_MAX)
         if tls is not None and tls.outgoing is not None:
             self._socket = tls.outgoing.wrap_socket(self._socket, server_hostname=address[0])
         self._socket.settimeout(_SEND_SECONDS)
         self._exchange: Exchange | None = exchange
-        self._heard = b""
+        self._received = b""
 
-    def greet(self, reply: bytes | None = None) -> None:
+    def handshake(self, reply: bytes | None = None) -> None:
         """Start or continue the handshake."""
         assert self._exchange is not None
         try:
@@ -68,19 +68,19 @@ class _Peer:
         if self._exchange is None:
             self._socket.sendall(message)
 
-    def hear(self) -> bool:
+    def receive(self) -> bool:
         """Read from the socket; return whether the connection is still open."""
         try:
-            data = self._socket.recv(_SAID_BYTES_MAX)
+            data = self._socket.recv(_READ_BYTES)
         except (ssl.SSLWantReadError, TimeoutError):
             return True  # only TLS protocol data arrived
         if self._exchange is not None:
-            self._heard += data
-            if len(self._heard) >= 4 and len(self._heard) >= int.from_bytes(
-                self._heard[:4], "little"
+            self._received += data
+            if len(self._received) >= 4 and len(self._received) >= int.from_bytes(
+                self._received[:4], "little"
             ):
-                reply, self._heard = self._heard, b""
-                self.greet(reply)
+                reply, self._received = self._received, b""
+                self.handshake(reply)
         return bool(data)
 
     def close(self) -> None:
@@ -117,18 +117,21 @@ class RealLiveness:
 
     def _run(self) -> None:
         peers: dict[Address, _Peer] = {}
-        again: dict[Address, float] = {}
-        while not self._ended.wait(_PULSE_SECONDS):
-            _forget_ended(peers)
+        retry_at: dict[Address, float] = {}
+        while not self._ended.wait(_INTERVAL_SECONDS):
+            _poll_peers(peers)
             messages = self._messages
             for address in [address for address in peers if address not in messages]:
                 peers.pop(address).close()
-                again.pop(address, None)
+                retry_at.pop(address, None)
             if time.monotonic() - self._alive <= STALL_SECONDS_MAX:
                 _send(peers, messages)
             missing = [address for address in messages if address not in peers]
             _connect_one(
-                peers, missing, again, lambda address: _Peer(address, self._greeting(), self._tls)
+                peers,
+                missing,
+                retry_at,
+                lambda address: _Peer(address, self._greeting(), self._tls),
             )
         for peer in peers.values():
             peer.close()
@@ -147,26 +150,26 @@ def _send(peers: dict[Address, _Peer], messages: dict[Address, bytes]) -> None:
 def _connect_one(
     peers: dict[Address, _Peer],
     missing: list[Address],
-    again: dict[Address, float],
+    retry_at: dict[Address, float],
     connect: Callable[[Address], _Peer],
 ) -> None:
     """Try at most one connection, so that unreachable peers do not delay the others' messages."""
     now = time.monotonic()
     for address in missing:
-        if now >= again.get(address, 0.0):
-            again[address] = now + _AGAIN_SECONDS
+        if now >= retry_at.get(address, 0.0):
+            retry_at[address] = now + _RECONNECT_SECONDS
             with contextlib.suppress(OSError):
                 peers[address] = peer = connect(address)
-                peer.greet()
+                peer.handshake()
             return
 
 
-def _forget_ended(peers: dict[Address, _Peer]) -> None:
+def _poll_peers(peers: dict[Address, _Peer]) -> None:
     """Continue pending handshakes, and drop the connections that were closed or rejected."""
     ready = readable(peers.values(), 0)
     for address in [address for address, peer in peers.items() if peer.fileno() in ready]:
         # The messages get no replies, so any input is a handshake reply, an error or EOF.
         with contextlib.suppress(OSError, MongoError):
-            if peers[address].hear():
+            if peers[address].receive():
                 continue
         peers.pop(address).close()

@@ -1,7 +1,7 @@
 """Log formatting: structlog processors for MongoDB's structured JSON and for readable text.
 
-`Entries` converts an event to MongoDB's fields. `KeptLines` serializes them and retains the line
-for `getLog`. Finally `as_json` or `Readable` renders the output.
+`FieldBuilder` converts an event to MongoDB's fields. `RecentLines` serializes them and retains the
+line for `getLog`. Finally `as_json` or `TextRenderer` renders the output.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ LINES_KEPT: Final = 1024
 STRING_BYTES_MAX: Final = 10 * 1024
 """Longer strings are truncated (MongoDB's `maxLogSizeKB`)."""
 
-_COLOURS: Final = {"D": "\033[2m", "E": "\033[31m", "F": "\033[31;1m", "W": "\033[33m"}
-_COLOUR_OFF: Final = "\033[0m"
+_COLORS: Final = {"D": "\033[2m", "E": "\033[31m", "F": "\033[31;1m", "W": "\033[33m"}
+_COLOR_OFF: Final = "\033[0m"
 
 Entry: TypeAlias = dict[str, Any]
 """A log line as a dictionary of MongoDB's fields."""
@@ -44,15 +44,15 @@ _JSON: Final = json.JSONEncoder(
 _DETAIL: Final = json.JSONEncoder(default=_jsonable, ensure_ascii=False)
 
 
-def _cut_strings(attr: EventDict) -> Entry:
+def _truncate_strings(attr: EventDict) -> Entry:
     """Truncate long strings in place; return the line's `truncated` field."""
-    cut: Entry = {}
+    truncated: Entry = {}
     for name, value in attr.items():
         if type(value) is str and len(value) > STRING_BYTES_MAX:
-            cut[name] = {"type": "string", "size": len(value)}
-    for name in cut:
+            truncated[name] = {"type": "string", "size": len(value)}
+    for name in truncated:
         attr[name] = attr[name][:STRING_BYTES_MAX]
-    return cut
+    return truncated
 
 
 def _to_json(entry: EventDict) -> str:
@@ -77,7 +77,7 @@ def _detail(value: Any) -> str:
         return str(value)
 
 
-class Entries:
+class FieldBuilder:
     """A processor that builds MongoDB's log fields: `t s c id svc ctx msg attr`."""
 
     def __init__(self, clock: Clock) -> None:
@@ -96,10 +96,10 @@ class Entries:
             "msg": event.pop("event"),
         }
         if event:
-            cut = _cut_strings(event)
+            truncated = _truncate_strings(event)
             entry["attr"] = event
-            if cut:
-                entry["truncated"] = cut
+            if truncated:
+                entry["truncated"] = truncated
         return entry
 
     def now(self) -> str:
@@ -112,7 +112,7 @@ class Entries:
         return f"{text}.{milliseconds:03d}+00:00"
 
 
-class KeptLines:
+class RecentLines:
     """A processor that retains recent lines and warnings as JSON, and passes on both forms."""
 
     def __init__(self) -> None:
@@ -133,11 +133,11 @@ def as_json(_log: Any, _method: str, forms: EventDict) -> str:
     return line
 
 
-class Readable:
+class TextRenderer:
     """A processor that renders human-readable lines, optionally in color."""
 
     def __init__(self, *, colours: bool) -> None:
-        self._colours = colours
+        self._colors = colours
 
     def __call__(self, _log: Any, _method: str, forms: EventDict) -> str:
         """Render the time, severity, component, message and `name=value` for each attribute."""
@@ -148,5 +148,5 @@ class Readable:
             text = f"{text}  {details}"
         # Escape control characters, so that client input cannot control the terminal.
         text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
-        colour = _COLOURS.get(entry["s"][0]) if self._colours else None
-        return f"{colour}{text}{_COLOUR_OFF}" if colour else text
+        color = _COLORS.get(entry["s"][0]) if self._colors else None
+        return f"{color}{text}{_COLOR_OFF}" if color else text

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from psdb_world.log import Logger, make_logger
-from psdb_world.log_lines import Entries, KeptLines, Readable, as_json
+from psdb_world.log_lines import FieldBuilder, RecentLines, TextRenderer, as_json
 from psdb_world.ports import Clock
 
 VERBOSITY_MAX: Final = 5
@@ -105,16 +105,16 @@ class Output:
                 lines, self._lines = self._lines, []
             data = b"".join(lines)
             failed = self._put(data)
-            told = 0
+            lost = 0
             with self._lock:
                 self._waiting_bytes -= len(data)
                 self._lost += failed
                 if not self._lines:
                     self._is_full = False
                     if not failed:
-                        told, self._lost = self._lost, 0
-            if told:
-                self.on_lost(told)
+                        lost, self._lost = self._lost, 0
+            if lost:
+                self.on_lost(lost)
             time.sleep(_PAUSE_SECONDS)
 
     def _put(self, data: bytes) -> int:
@@ -124,9 +124,9 @@ class Output:
             try:
                 written = os.write(self._descriptor, rest)
             except BlockingIOError:  # another process made the shared pipe non-blocking
-                room = select.poll()
-                room.register(self._descriptor, select.POLLOUT)
-                room.poll()
+                poller = select.poll()
+                poller.register(self._descriptor, select.POLLOUT)
+                poller.poll()
             except OSError:
                 return min(rest.count(b"\n"), data.count(b"\n"))
             else:
@@ -168,18 +168,20 @@ class RealLog:
     ) -> None:
         self._output = output
         self._verbosity: dict[str, int] = {}
-        self._entries = Entries(clock)
-        self._kept = KeptLines()
-        form = Readable(colours=colours) if readable else as_json
-        self.logger: Logger = make_logger(self, (self._entries, self._kept, form), service=service)
+        self._fields = FieldBuilder(clock)
+        self._recent = RecentLines()
+        renderer = TextRenderer(colours=colours) if readable else as_json
+        self.logger: Logger = make_logger(
+            self, (self._fields, self._recent, renderer), service=service
+        )
         if output is not None:
-            output.on_lost = self._tell_lost
+            output.on_lost = self._report_lost
 
     def msg(self, line: str) -> None:
         if self._output is not None:
             self._output.write(line)
 
-    def _tell_lost(self, lines: int) -> None:
+    def _report_lost(self, lines: int) -> None:
         self.logger.bind(component="CONTROL").warning(
             7100009, "Lines are missing here: they could not be written", lines=lines
         )
@@ -207,16 +209,16 @@ class RealLog:
 
     def recent(self) -> list[str]:
         """Return the last lines as JSON, oldest first."""
-        return list(self._kept.recent)
+        return list(self._recent.recent)
 
     def warnings(self) -> list[str]:
         """Return the last warnings as JSON, oldest first."""
-        return list(self._kept.warnings)
+        return list(self._recent.warnings)
 
     def rotate(self) -> None:
         """Start a new log file (SIGUSR1, `logRotate`). Does nothing if the log is not a file."""
         if self._output is not None:
-            self._output.rotate(self._entries.now()[:19].replace(":", "-"))
+            self._output.rotate(self._fields.now()[:19].replace(":", "-"))
 
     def flush(self) -> None:
         """Wait briefly for the queued lines to be written, before the process exits."""

@@ -35,12 +35,12 @@ __all__ = ["RealClock", "RealDisk", "RealLog", "RealNetwork", "real_world"]
 T = TypeVar("T")
 
 FILE_MODE: Final = 0o600
-FOLDER_MODE: Final = 0o700
+DIRECTORY_MODE: Final = 0o700
 LISTEN_BACKLOG: Final = 1024
 FILES: Final = Reserve()
 """The process's reserve of file descriptors."""
 _OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
-_BLANKS: Final = b" " * 4096
+_PADDING: Final = b" " * 4096
 """Padding is written one page at a time: larger writes create large folios, which sync slower."""
 
 
@@ -72,7 +72,7 @@ def _sync_full(descriptor: int) -> None:
 _sync_data: Final[Callable[[int], None]] = (
     _sync_full if sys.platform == "darwin" else getattr(os, "fdatasync", os.fsync)
 )
-_sync_names: Final[Callable[[int], None]] = _sync_full if sys.platform == "darwin" else os.fsync
+_sync_directory: Final[Callable[[int], None]] = _sync_full if sys.platform == "darwin" else os.fsync
 
 
 class RealFile:
@@ -85,12 +85,12 @@ class RealFile:
         self._failed = False
         self._descriptor = FILES.open(path, _OPEN_FLAGS, FILE_MODE)
 
-    def _refusal(self) -> OSError:
+    def _sync_failure(self) -> OSError:
         return OSError(f"{self.path}: an earlier sync failed; what was written may be lost")
 
     def write(self, data: bytes) -> None:
         if self._failed:
-            raise self._refusal()
+            raise self._sync_failure()
         written = os.write(self._descriptor, data)
         if written < len(data):
             rest = memoryview(data)[written:]
@@ -108,14 +108,14 @@ class RealFile:
         at = self.size()
         try:
             while at < size_bytes:
-                at += os.pwrite(self._descriptor, _BLANKS[: size_bytes - at], at)
+                at += os.pwrite(self._descriptor, _PADDING[: size_bytes - at], at)
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
                 raise
 
     def fdatasync(self) -> None:
         if self._failed:
-            raise self._refusal()
+            raise self._sync_failure()
         try:
             _sync_data(self._descriptor)
         except OSError:
@@ -124,7 +124,7 @@ class RealFile:
 
     def truncate(self, size_bytes: int) -> None:
         if self._failed:
-            raise self._refusal()
+            raise self._sync_failure()
         os.ftruncate(self._descriptor, size_bytes)
         os.lseek(self._descriptor, size_bytes, os.SEEK_SET)
 
@@ -173,8 +173,8 @@ class RealDisk:
 
     def open_nameless(self) -> DiskFile:
         """Create a temporary file and unlink it."""
-        folder = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- nobody can guess the name
-        path = f"{folder}/psdb-{os.getpid()}-{secrets.token_hex(16)}"
+        directory = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- nobody can guess the name
+        path = f"{directory}/psdb-{os.getpid()}-{secrets.token_hex(16)}"
         file = RealFile(path)
         os.unlink(path)
         return file
@@ -203,11 +203,11 @@ class RealDisk:
         while not os.path.isdir(current):
             missing.append(current)
             current = os.path.dirname(current)
-        for folder in reversed(missing):
+        for directory in reversed(missing):
             try:
-                os.mkdir(folder, FOLDER_MODE)
+                os.mkdir(directory, DIRECTORY_MODE)
             except FileExistsError:
-                if not os.path.isdir(folder):
+                if not os.path.isdir(directory):
                     raise
 
     def remove(self, path: str) -> None:
@@ -224,7 +224,7 @@ class RealDisk:
             return
         descriptor = FILES.open(path, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0))
         try:
-            _sync_names(descriptor)
+            _sync_directory(descriptor)
         finally:
             FILES.close(descriptor)
 
@@ -279,7 +279,7 @@ class RealDisk:
             worker is not None
             and not worker.unfinished
             and worker.quick_run >= self._quick_run
-            and FILES.is_whole  # otherwise the work might block waiting for a descriptor
+            and FILES.is_full  # otherwise the work might block waiting for a descriptor
         )
 
     def here(self, thread: str, work: Callable[[], T]) -> T:
@@ -328,12 +328,12 @@ async def _listening(host: str, port: int, *, shared: bool) -> list[socket.socke
     )
     sockets = []
     for family, _kind, _protocol, _name, address in found:
-        one = socket.create_server(
+        sock = socket.create_server(
             address[:2], family=family, backlog=LISTEN_BACKLOG, reuse_port=shared
         )
-        one.setblocking(False)
-        keepalive.watch_clients(one)
-        sockets.append(one)
+        sock.setblocking(False)
+        keepalive.configure_listener(sock)
+        sockets.append(sock)
     return sockets
 
 
@@ -365,8 +365,8 @@ class RealNetwork:
         server = await loop.create_server(
             factory, host, port, backlog=LISTEN_BACKLOG, reuse_address=True, reuse_port=shared
         )
-        for one in server.sockets:
-            keepalive.watch_clients(one)
+        for sock in server.sockets:
+            keepalive.configure_listener(sock)
         return RealListener(server, server.sockets[0].getsockname()[1])
 
     async def connect(
@@ -382,7 +382,7 @@ class RealNetwork:
         transport, protocol = await loop.create_connection(
             factory, host, port, ssl=context, server_hostname=None if context is None else host
         )
-        keepalive.watch_server(transport.get_extra_info("socket"), silent_seconds)
+        keepalive.configure_outgoing(transport.get_extra_info("socket"), silent_seconds)
         return protocol
 
 

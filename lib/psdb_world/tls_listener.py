@@ -26,8 +26,8 @@ _HANDSHAKE: Final = b"\x16\x03"
 As a wire protocol length they would exceed 64 KiB, the limit for a connection's first message.
 """
 _HANDSHAKE_BYTES: Final = 3
-_REST_SECONDS: Final = 0.01
-_SCARCE_SECONDS: Final = 1.0
+_PEEK_RETRY_SECONDS: Final = 0.01
+_BACKOFF_SECONDS: Final = 1.0
 
 
 class TlsListener:
@@ -50,8 +50,8 @@ class TlsListener:
         self._factory = factory
         self._log = log
         loop = asyncio.get_running_loop()
-        self._accepting = [loop.create_task(self._accept(one)) for one in sockets]
-        self._greeting: dict[asyncio.Task[None], None] = {}
+        self._accepting = [loop.create_task(self._accept(sock)) for sock in sockets]
+        self._handshakes: dict[asyncio.Task[None], None] = {}
 
     @property
     def port(self) -> int:
@@ -60,10 +60,10 @@ class TlsListener:
 
     def close(self) -> None:
         """Stop accepting connections and abort the pending handshakes."""
-        for task in (*self._accepting, *self._greeting):
+        for task in (*self._accepting, *self._handshakes):
             task.cancel()
-        for one in self._sockets:
-            one.close()
+        for sock in self._sockets:
+            sock.close()
 
     async def _accept(self, listening: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -72,18 +72,18 @@ class TlsListener:
                 client, _address = await loop.sock_accept(listening)
             except OSError as error:
                 if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM):
-                    await asyncio.sleep(_SCARCE_SECONDS)
+                    await asyncio.sleep(_BACKOFF_SECONDS)
                 continue
-            if len(self._greeting) >= HANDSHAKES_MAX:
-                next(iter(self._greeting)).cancel()
-            task = loop.create_task(self._greet(client))
-            self._greeting[task] = None
-            task.add_done_callback(self._greeted)
+            if len(self._handshakes) >= HANDSHAKES_MAX:
+                next(iter(self._handshakes)).cancel()
+            task = loop.create_task(self._handshake(client))
+            self._handshakes[task] = None
+            task.add_done_callback(self._handshake_done)
 
-    def _greeted(self, task: asyncio.Task[None]) -> None:
-        self._greeting.pop(task, None)
+    def _handshake_done(self, task: asyncio.Task[None]) -> None:
+        self._handshakes.pop(task, None)
 
-    async def _greet(self, client: socket.socket) -> None:
+    async def _handshake(self, client: socket.socket) -> None:
         """Detect TLS, complete the handshake, and hand the connection to its protocol."""
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
@@ -99,12 +99,12 @@ class TlsListener:
                     self._factory, client, ssl=self._tls.incoming if secure else None
                 )
         except (OSError, TimeoutError) as error:
-            self._refused(client, error)
+            self._reject(client, error)
         except asyncio.CancelledError:
             client.close()
             raise
 
-    def _refused(self, client: socket.socket, error: Exception) -> None:
+    def _reject(self, client: socket.socket, error: Exception) -> None:
         remote: Any = None
         with contextlib.suppress(OSError):
             remote = "{}:{}".format(*client.getpeername()[:2])
@@ -128,7 +128,7 @@ async def _first_bytes(client: socket.socket) -> bytes:
         first = client.recv(_HANDSHAKE_BYTES, socket.MSG_PEEK)
         if len(first) in (0, _HANDSHAKE_BYTES):
             return first
-        await asyncio.sleep(_REST_SECONDS)
+        await asyncio.sleep(_PEEK_RETRY_SECONDS)
 
 
 async def _readable(client: socket.socket) -> None:

@@ -27,7 +27,7 @@ import orjson
 from psdb.cli.progress import Progress
 from psdb.tools.connecting import arguments
 from psdb_base.errors import MongoError
-from psdb_store.files.manifest import files_of, is_inside
+from psdb_store.files.manifest import files_of, is_data_path
 from psdb_world.real import real_world
 
 FORMAT: Final = 1
@@ -147,7 +147,7 @@ def _copy_member(
 
 
 def _safe(path: str) -> str:
-    if not is_inside(path):
+    if not is_data_path(path):
         raise BackupError(f"the manifest names a path outside: {path}")
     return path
 
@@ -271,7 +271,7 @@ async def _restore_member(source: Path, target: Path) -> int:
     to be initiated anew.
     """
     from psdb_store.engine import Engine
-    from psdb_store.files.manifest import NAME, entries_of, position_of
+    from psdb_store.files.manifest import NAME, entry_format_of, position_of
     from psdb_store.log.lines import seal
     from psdb_store.log.segments import Segment, header_line, segment_name
     from psdb_store.options import StoreOptions
@@ -293,7 +293,7 @@ async def _restore_member(source: Path, target: Path) -> int:
         before,
         None,
         world.clock.now_ms(),
-        format=entries_of(manifest),
+        format=entry_format_of(manifest),
     )
     _write(target / "journal" / segment.name, header_line(segment))
     fields = {name: value for name, value in manifest.items() if name != "c"}

@@ -93,8 +93,8 @@ class Referee:
             return mock.patch.object(owner, name, wrapped)
 
         with (
-            around(Journal, "_take_in", referee._took_in),
-            around(Journal, "cut", before=referee._cuts),
+            around(Journal, "_enqueue", referee._took_in),
+            around(Journal, "truncate", before=referee._cuts),
             around(StateMachine, "commit_to", before=referee._commits),
             around(Driver, "_bind", referee._started),
             around(Driver, "_change_role", referee._changed_role),

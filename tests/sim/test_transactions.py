@@ -28,7 +28,7 @@ def test_transfers_are_whole(seed: int) -> None:
 
 def test_a_lost_update_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the rule that a record must be as the snapshot shows it, the books do not agree."""
-    monkeypatch.setattr(ReadView, "claim", lambda view, c, rid: c.records[rid])
+    monkeypatch.setattr(ReadView, "latest_for_write", lambda view, c, rid: c.records[rid])
     with pytest.raises(Violation, match=r"total|not whole|lost"):
         run_some()
 

@@ -345,7 +345,7 @@ def workload(seed: int, disk: SimDisk, points: int) -> list[Point]:
         "block_bytes": rng.choice([64, 1000, 10**6]),
         "pad_after_writes": rng.choice([0, 3, 32]),
         "pad_bytes": 8000,
-        "quiet_seconds": rng.choice([0.0001, 0.1]),
+        "idle_seconds": rng.choice([0.0001, 0.1]),
         "cache_bytes": rng.choice([0, 0, 500, 10**6]),
         "eager_documents": rng.choice([0, 3, 100]),
     }

@@ -31,14 +31,21 @@ from psdb_base.extjson import document_line
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.files import compaction
-from psdb_store.files.data_file import THREAD, DataFile, gone_line, header_line, record_line, verify
-from psdb_store.files.directory_names import folder_name
+from psdb_store.files.data_file import (
+    THREAD,
+    DataFile,
+    deletion_line,
+    header_line,
+    record_line,
+    verify,
+)
+from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import replace_file
 from psdb_store.files.file_writer import (
     PIECE_BYTES,
     FileWriter,
     file_fields,
-    remove_file_and_folders,
+    remove_file_and_empty_directories,
 )
 from psdb_store.files.manifest import NAME, document_fragment, manifest_line
 from psdb_store.files.session_file import SessionFile
@@ -55,25 +62,25 @@ Unsaved: TypeAlias = dict[int, Record | bytes | None]
 
 
 @dataclass(slots=True)
-class _Frozen:
+class _CapturedCollection:
     """One collection as it was when the checkpoint began."""
 
     c: Collection
     ns: str
     uuid: bytes
-    folder: str
+    directory: str
     unsaved: Unsaved
     saved_rid: int
     fields: dict[str, Any]
 
 
 @dataclass(slots=True)
-class _Cut:
+class _Capture:
     """The state that a checkpoint saves."""
 
     position: Position
     time: Timestamp
-    collections: list[_Frozen]
+    collections: list[_CapturedCollection]
     sessions: dict[SessionId, SessionRecord]
     changed_sessions: list[SessionId]
     discarded: list[DataFile]
@@ -136,16 +143,16 @@ class Checkpointer:
             rewrites = any(c.rewrite for c in self._engine.catalog.all())
             if self._engine.state.applier.applied == self.position and not rewrites:
                 return
-            cut = self._freeze()
+            capture = self._capture()
             try:
-                replaced = await self._save(cut)
+                replaced = await self._save(capture)
             except BaseException:
-                _give_back(cut, self._engine)
+                _mark_dirty_again(capture, self._engine)
                 raise
-            self.position = cut.position
+            self.position = capture.position
             self.count += 1
-            await self._settle_records(cut)
-            await self._remove([file.path for file in cut.discarded] + replaced)
+            await self._make_evictable(capture)
+            await self._remove([file.path for file in capture.discarded] + replaced)
             await self._engine.log_reader.trim(self.position.index)
 
     async def abandon(self) -> None:
@@ -177,69 +184,71 @@ class Checkpointer:
                 path = f"{self._dbpath}/{c.data.path}"
                 await verify(self._disk, path, file_fields(c.data), self._options.block_bytes)
 
-    def _freeze(self) -> _Cut:
+    def _capture(self) -> _Capture:
         engine = self._engine
-        frozen: list[_Frozen] = []
+        captured: list[_CapturedCollection] = []
         for c in engine.catalog.all():
             unsaved, c.dirty = c.dirty, {}
             saved_rid, c.saved_rid = c.saved_rid, c.next_rid - 1
-            folder = f"data/{folder_name(c.db)}/{folder_name(c.name)}"
+            directory = f"data/{directory_name(c.db)}/{directory_name(c.name)}"
             fields = collection_fields(c, document_fragment)
             uuid = bytes(c.uuid)
-            frozen.append(_Frozen(c, c.ns, uuid, folder, unsaved, saved_rid, fields))
+            captured.append(
+                _CapturedCollection(c, c.ns, uuid, directory, unsaved, saved_rid, fields)
+            )
         discarded = engine.catalog.discarded
         engine.catalog.discarded = []
         engine.schedule.log_bytes = 0
         state = engine.state
         position = state.applier.applied
-        return _Cut(
-            position, state.last_time, frozen,
+        return _Capture(
+            position, state.last_time, captured,
             engine.sessions.snapshot(), engine.sessions.take_unsaved(), discarded,
             state.membership_at(position.index), engine.raft_log.log_format(), state.undone,
             state.prepared.rows(),
         )  # fmt: skip
 
-    async def _save(self, cut: _Cut) -> list[str]:
+    async def _save(self, capture: _Capture) -> list[str]:
         """Write the data files and the manifest; return the paths that compaction replaced."""
         replaced: list[str] = []
-        for frozen in cut.collections:
-            if frozen.unsaved:
-                await self._append(frozen)
-            path = await self._compact(frozen)
+        for captured in capture.collections:
+            if captured.unsaved:
+                await self._append(captured)
+            path = await self._compact(captured)
             if path is not None:
                 replaced.append(path)
-            data = frozen.c.data
-            frozen.fields["files"] = [] if data is None else [file_fields(data)]
+            data = captured.c.data
+            captured.fields["files"] = [] if data is None else [file_fields(data)]
         path = await self._session_file.save(
-            self._engine, cut.changed_sessions, cut.sessions, self.take_number
+            self._engine, capture.changed_sessions, capture.sessions, self.next_file_number
         )
         if path is not None:
             replaced.append(path)
         line = manifest_line(
-            cut.position,
-            cut.time,
+            capture.position,
+            capture.time,
             self._next_file,
-            [frozen.fields for frozen in cut.collections],
+            [captured.fields for captured in capture.collections],
             self._session_file.fields,
-            cut.membership,
-            self._engine.raft_log.terms_to(cut.position.index),
-            cut.entries,
-            cut.prepared,
+            capture.membership,
+            self._engine.raft_log.terms_to(capture.position.index),
+            capture.entries,
+            capture.prepared,
         )
-        self._check_history(cut)
-        await self._engine.committed(cut.position.index)
-        self._check_history(cut)
+        self._check_no_rollback(capture)
+        await self._engine.committed(capture.position.index)
+        self._check_no_rollback(capture)
         path = f"{self._dbpath}/{NAME}"
         await self._disk.submit(THREAD, lambda: replace_file(self._disk, path, line))
         return replaced
 
-    def _check_history(self, cut: _Cut) -> None:
+    def _check_no_rollback(self, capture: _Capture) -> None:
         """Raise InterruptedDueToReplStateChange (11602) after a rollback during the checkpoint.
 
         The captured log index may then belong to a different entry.
         """
         self._check_not_abandoned()
-        if self._engine.state.undone != cut.undone:
+        if self._engine.state.undone != capture.undone:
             raise MongoError(
                 Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
                 "the checkpoint holds writes that were undone",
@@ -247,70 +256,70 @@ class Checkpointer:
 
     # -- appending -------------------------------------------------------------------------------
 
-    async def _append(self, frozen: _Frozen) -> None:
+    async def _append(self, captured: _CapturedCollection) -> None:
         """Append a collection's dirty records to its data file and make them durable."""
-        data = frozen.c.data
-        writer = FileWriter(self._engine, data, frozen.folder, self.take_number)
+        data = captured.c.data
+        writer = FileWriter(self._engine, data, captured.directory, self.next_file_number)
         if data is None:
             data = writer.data
-            await writer.add(header_line(frozen.ns, frozen.uuid), 0)
-        rows = iter(frozen.unsaved.items())
-        while some := list(islice(rows, self._options.slice_documents)):
-            await _append_slice(writer, some, frozen.saved_rid)
+            await writer.add(header_line(captured.ns, captured.uuid), 0)
+        rows = iter(captured.unsaved.items())
+        while batch := list(islice(rows, self._options.slice_documents)):
+            await _append_slice(writer, batch, captured.saved_rid)
             await asyncio.sleep(0)
         await writer.finish()
-        if frozen.c.data is None and frozen.c.dropped:
-            data.home.drop()
+        if captured.c.data is None and captured.c.dropped:
+            data.cached_file.drop()
             self._engine.catalog.discarded.append(data)
-        frozen.c.data = data
+        captured.c.data = data
 
-    def take_number(self) -> int:
+    def next_file_number(self) -> int:
         """Allocate the number of a new data file."""
         number = self._next_file
         self._next_file += 1
         return number
 
-    async def _compact(self, frozen: _Frozen) -> str | None:
+    async def _compact(self, captured: _CapturedCollection) -> str | None:
         """Rewrite a file that is mostly garbage or in the wrong directory; return its old path."""
-        data = frozen.c.data
-        rewrite, frozen.c.rewrite = frozen.c.rewrite, False
+        data = captured.c.data
+        rewrite, captured.c.rewrite = captured.c.rewrite, False
         if data is None:
             return None
-        live = frozen.fields["count"]
+        live = captured.fields["count"]
         garbage = data.size * (1 - live / data.lines) if data.lines else 0
-        misplaced = posixpath.dirname(data.path) != frozen.folder
+        misplaced = posixpath.dirname(data.path) != captured.directory
         if not misplaced and not rewrite:
             if garbage < self._options.compact_garbage_bytes or garbage * 2 < data.size:
                 return None
-        writer = FileWriter(self._engine, None, frozen.folder, self.take_number)
-        await writer.add(header_line(frozen.ns, frozen.uuid), 0)
+        writer = FileWriter(self._engine, None, captured.directory, self.next_file_number)
+        await writer.add(header_line(captured.ns, captured.uuid), 0)
         offsets = await compaction.copy_live(self._engine, data, writer)
         await writer.finish()
-        writer.data.home.drop()
+        writer.data.cached_file.drop()
         old = data.path
-        data.home.move(writer.data.path, offsets)
+        data.cached_file.move(writer.data.path, offsets)
         # Update the object in place, so that a concurrent drop discards the new file.
         data.path, data.size = writer.data.path, writer.data.size
         data.lines, data.digest = writer.data.lines, writer.data.digest
         return old
 
-    async def _settle_records(self, cut: _Cut) -> None:
+    async def _make_evictable(self, capture: _Capture) -> None:
         """Make the saved records evictable, except those modified since the checkpoint began."""
         countdown = self._options.slice_documents
-        for frozen in cut.collections:
-            c = frozen.c
-            for rid in frozen.unsaved:
+        for captured in capture.collections:
+            c = captured.c
+            for rid in captured.unsaved:
                 record = c.records.get(rid)
                 if record is not None and rid not in c.dirty and not c.dropped:
                     assert c.data is not None
-                    if record.home is None:
-                        c.data.home.settle(record)
+                    if record.cached_file is None:
+                        c.data.cached_file.make_evictable(record)
                 countdown -= 1
                 if not countdown:
                     countdown = self._options.slice_documents
-                    self._engine.cold.make_room(0)
+                    self._engine.record_cache.make_room(0)
                     await asyncio.sleep(0)
-            self._engine.cold.make_room(0)
+            self._engine.record_cache.make_room(0)
 
     # -- removing --------------------------------------------------------------------------------
 
@@ -324,7 +333,7 @@ class Checkpointer:
             await self._disk.submit(THREAD, lambda path=path: self._remove_one(path))  # type: ignore[misc]
 
     def _remove_one(self, path: str) -> None:
-        remove_file_and_folders(self._disk, self._dbpath, path)
+        remove_file_and_empty_directories(self._disk, self._dbpath, path)
 
 
 def _abandoned() -> MongoError:
@@ -339,7 +348,7 @@ async def _append_slice(
     """Write the lines of some dirty records. Small inserts are written as one batch."""
     # Overwriting old offsets is safe: the versions they point to were superseded, so they are in
     # memory.
-    offsets = writer.data.home.offsets
+    offsets = writer.data.cached_file.offsets
     texts = [text for _, text in rows if type(text) is bytes]
     if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
         rids = [rid for rid, _ in rows]
@@ -358,22 +367,22 @@ async def _append_slice(
 def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
     """Return the line for a dirty record; b"" if it was deleted before it was ever saved."""
     if unsaved is None:
-        return gone_line(rid) if rid <= saved_rid else b""
+        return deletion_line(rid) if rid <= saved_rid else b""
     if type(unsaved) is bytes:
         return record_line(rid, unsaved)
     assert type(unsaved) is Record
     return record_line(rid, document_line(unsaved.raw, unsaved.peek()))
 
 
-def _give_back(cut: _Cut, engine: Engine) -> None:
+def _mark_dirty_again(capture: _Capture, engine: Engine) -> None:
     """Mark the captured records as dirty again after a failed checkpoint.
 
     `saved_rid` is not restored, because some of their lines may already be in the file.
     """
-    for frozen in cut.collections:
-        c = frozen.c
-        for rid in frozen.unsaved:
+    for captured in capture.collections:
+        c = captured.c
+        for rid in captured.unsaved:
             if rid not in c.dirty:
                 c.dirty[rid] = c.records.get(rid)
-    engine.sessions.give_back(cut.changed_sessions)
-    engine.catalog.discarded = cut.discarded + engine.catalog.discarded
+    engine.sessions.mark_unsaved(capture.changed_sessions)
+    engine.catalog.discarded = capture.discarded + engine.catalog.discarded

@@ -34,7 +34,7 @@ class CheckpointSchedule:
     def begin(self, checkpoint: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Enable background checkpoints. `checkpoint` must not raise."""
         self._checkpoint = checkpoint
-        self._arm()
+        self._start_timer()
 
     def start(self) -> None:
         """Start a checkpoint unless one is running."""
@@ -47,11 +47,11 @@ class CheckpointSchedule:
         finally:
             self._running = None
 
-    def _arm(self) -> None:
+    def _start_timer(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._seconds, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._arm()
+        self._start_timer()
         if self.log_bytes:
             self.start()
 

@@ -30,10 +30,10 @@ async def copy_live(engine: Engine, data: DataFile, writer: FileWriter) -> Offse
     async for block in blocks(disk, path, data.size, block_bytes):
         kept = [line for line in block.split(b"\n")[:-1] if flags.pop()]
         if kept:
-            place = writer.position
+            offset = writer.position
             for line in kept:
-                offsets.put(line_rid(line)[0], place)
-                place += len(line) + 1
+                offsets.put(line_rid(line)[0], offset)
+                offset += len(line) + 1
             await writer.add(b"\n".join(kept) + b"\n", len(kept))
         await asyncio.sleep(0)
     return offsets
@@ -43,16 +43,16 @@ async def _live_flags(disk: Any, path: str, size: int, block_bytes: int) -> byte
     """Return one flag per line, last line first, that is set if the line is live."""
     seen: dict[int, None] = {}
     flags = bytearray()
-    async for block in _blocks_back(disk, path, size, block_bytes):
+    async for block in _blocks_reversed(disk, path, size, block_bytes):
         for line in reversed(block.split(b"\n")[:-1]):
-            rid, gone = line_rid(line)
-            flags.append(0 if not rid or gone or rid in seen else 1)
+            rid, is_deletion = line_rid(line)
+            flags.append(0 if not rid or is_deletion or rid in seen else 1)
             seen[rid] = None
         await asyncio.sleep(0)
     return flags
 
 
-async def _blocks_back(disk: Any, path: str, size: int, block_bytes: int) -> Any:
+async def _blocks_reversed(disk: Any, path: str, size: int, block_bytes: int) -> Any:
     """Yield the first `size` bytes in blocks of whole lines, last block first."""
     file = await disk.submit(THREAD, lambda: disk.open(path))
     try:

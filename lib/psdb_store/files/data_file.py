@@ -49,14 +49,14 @@ class DataFile:
 
     Attributes:
         path: Relative to the dbpath.
-        home: Tracks which of the file's records are in memory.
+        cached_file: Tracks which of the file's records are in memory.
         size: The valid length in bytes.
         lines: Number of record and deletion lines within that length.
         digest: The BLAKE2b state of those bytes.
     """
 
     path: str
-    home: CachedFile
+    cached_file: CachedFile
     size: int = 0
     lines: int = 0
     digest: Any = field(default_factory=new_digest)
@@ -77,7 +77,7 @@ def record_line(rid: int, json: bytes) -> bytes:
     return seal(b'"rid":%d,"o":%b}' % (rid, json))
 
 
-def gone_line(rid: int) -> bytes:
+def deletion_line(rid: int) -> bytes:
     return seal(b'"gone":%d}' % rid)
 
 
@@ -119,7 +119,7 @@ def _reader(file: DiskFile, offset: int, size: int) -> Callable[[], bytes]:
     return work
 
 
-def cut_rest(disk: Disk, path: str, size: int) -> None:
+def truncate_excess(disk: Disk, path: str, size: int) -> None:
     """Truncate the bytes that an interrupted checkpoint left beyond the valid length."""
     file = disk.open(path)
     try:
@@ -183,7 +183,7 @@ class Line(msgspec.Struct, gc=False):
     gone: int = 0
 
 
-class _Identified(msgspec.Struct, frozen=True, gc=False):
+class _IdOnly(msgspec.Struct, frozen=True, gc=False):
     id: Any = msgspec.field(name="_id", default=MISSING)
 
 
@@ -191,7 +191,7 @@ class IdLine(msgspec.Struct, gc=False):
     """A line parsed only for its record id and `_id`. A deletion has neither."""
 
     rid: int = 0
-    o: _Identified = _Identified()
+    o: _IdOnly = _IdOnly()
 
 
 parse_lines: Final = msgspec.json.Decoder(Line).decode_lines

@@ -24,7 +24,7 @@ _LONGEST_BYTES: Final = 120
 _KEPT_BYTES: Final = 80
 
 
-def folder_name(name: str) -> str:
+def directory_name(name: str) -> str:
     """Return the directory name for a database or collection name."""
     if not name:
         return "%~"

@@ -18,27 +18,27 @@ from psdb_base.extjson import BETWEEN_LINES, EXACT, from_json, joined_lines, raw
 from psdb_base.values import Document
 
 
-def read_document(value: dict[str, Any], forms: int = -1) -> tuple[bytes, Document, bool]:
+def read_document(value: dict[str, Any], tag_count: int = -1) -> tuple[bytes, Document, bool]:
     """Return the BSON, the decoded document, and whether the document is plain.
 
     Args:
         value: The parsed JSON. It may be modified.
-        forms: The number of times `{"$` occurs in the JSON text; negative if unknown. With none,
-            the parsed JSON is already the document. Quotes inside strings are escaped, so the count
-            is reliable.
+        tag_count: The number of type tags (`{"$`) in the JSON text; negative if unknown. With
+            none, the parsed JSON is already the document. Quotes inside strings are escaped, so
+            the count is reliable.
     """
-    if forms and EXACT in value:
+    if tag_count and EXACT in value:
         raw = raw_from_line(value)
         return raw, decode(raw), False
-    doc = read_plain(value, forms)
+    doc = read_plain(value, tag_count)
     return encode(doc), doc, True
 
 
-def read_plain(value: dict[str, Any], forms: int = -1) -> Document:
+def read_plain(value: dict[str, Any], tag_count: int = -1) -> Document:
     """Return the document for a plain JSON value. Arguments are as for `read_document`."""
-    if forms == 0:
+    if tag_count == 0:
         return value
-    if forms == 1:
+    if tag_count == 1:
         inner = value.get("_id")
         if type(inner) is dict and "$oid" in inner:
             value["_id"] = ObjectId(bytes.fromhex(inner["$oid"]))
@@ -63,13 +63,13 @@ def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[b
     return list(map(read_plain, values, map(bytes.count, lines, repeat(b'{"$')))), lines
 
 
-def id_keys(ids: list[Any], collation: order.Collation | None, *, has_forms: bool) -> list[bytes]:
+def id_keys(ids: list[Any], collation: order.Collation | None, *, has_tags: bool) -> list[bytes]:
     """Return the index keys for the `_id` values of plain documents, given as parsed JSON."""
-    if not has_forms or dict not in set(map(type, ids)):
+    if not has_tags or dict not in set(map(type, ids)):
         return order.keys(ids, collation)
     return [
-        order.OBJECT_ID_LEAD + bytes.fromhex(one["$oid"])
-        if type(one) is dict and "$oid" in one
-        else order.key(from_json({"_id": one})["_id"], collation)
-        for one in ids
+        order.OBJECT_ID_LEAD + bytes.fromhex(value["$oid"])
+        if type(value) is dict and "$oid" in value
+        else order.key(from_json({"_id": value})["_id"], collation)
+        for value in ids
     ]

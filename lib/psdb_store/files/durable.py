@@ -26,19 +26,21 @@ def make_durable_dirs(disk: Disk, path: str) -> None:
 
 def replace_file(disk: Disk, path: str, data: bytes) -> None:
     """Replace a file atomically: write a temporary file, fsync, rename, fsync the directory."""
-    aside = f"{path}.tmp"
-    file = disk.open(aside)
+    temporary = f"{path}.tmp"
+    file = disk.open(temporary)
     try:
         file.truncate(0)
         file.write(data)
         file.fdatasync()
     finally:
         file.close()
-    disk.rename(aside, path)
+    disk.rename(temporary, path)
     disk.fsync_dir(posixpath.dirname(path))
 
 
-def read_sealed(disk: Disk, path: str, kind: str, known_format: int) -> dict[str, Any] | None:
+def read_metadata_file(
+    disk: Disk, path: str, kind: str, known_format: int
+) -> dict[str, Any] | None:
     """Read a file that consists of one checksummed line; return None if it does not exist.
 
     Raises StorageDamagedError if it is corrupt, or UnsupportedFormat (12) for a newer format.
@@ -49,11 +51,11 @@ def read_sealed(disk: Disk, path: str, kind: str, known_format: int) -> dict[str
     line, newline, rest = data.partition(b"\n")
     if not newline or rest:
         raise StorageDamagedError(path, 1, "the file is damaged (checksum)")
-    return parse_sealed(path, line, kind, known_format)
+    return parse_metadata_line(path, line, kind, known_format)
 
 
-def parse_sealed(path: str, line: bytes, kind: str, known_format: int) -> dict[str, Any]:
-    """Parse the line of such a file, given without its newline. Raises like `read_sealed`."""
+def parse_metadata_line(path: str, line: bytes, kind: str, known_format: int) -> dict[str, Any]:
+    """Parse a metadata file's line, without its newline. Raises like `read_metadata_file`."""
     if not is_sound(line):
         raise StorageDamagedError(path, 1, "the file is damaged (checksum)")
     content: dict[str, Any] = orjson.loads(line)
@@ -64,6 +66,6 @@ def parse_sealed(path: str, line: bytes, kind: str, known_format: int) -> dict[s
     return content
 
 
-def sealed(kind: str, format_: int, fields: dict[str, Any]) -> bytes:
+def metadata_line(kind: str, format_: int, fields: dict[str, Any]) -> bytes:
     """Return the checksummed line of a metadata file."""
     return seal(orjson.dumps({"psdb": kind, "format": format_, **fields})[1:])

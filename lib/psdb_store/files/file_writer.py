@@ -16,31 +16,35 @@ if TYPE_CHECKING:
     from psdb_world.ports import Disk
 
 PIECE_BYTES: Final = 1024 * 1024
-_ASIDE: Final = (f"{MANIFEST_NAME}.tmp", f"{MEMBER_NAME}.tmp")
+_TEMPORARY_FILES: Final = (f"{MANIFEST_NAME}.tmp", f"{MEMBER_NAME}.tmp")
 
 
 class FileWriter:
     """Appends lines to a data file, buffered, on the checkpoint thread.
 
     Args:
-        data: The file to append to; None creates a new one in `folder`.
-        folder: Relative to the dbpath.
-        take_number: Allocates the number of a new file.
+        data: The file to append to; None creates a new one in `directory`.
+        directory: Relative to the dbpath.
+        next_file_number: Allocates the number of a new file.
     """
 
     def __init__(
-        self, engine: Engine, data: DataFile | None, folder: str, take_number: Callable[[], int]
+        self,
+        engine: Engine,
+        data: DataFile | None,
+        directory: str,
+        next_file_number: Callable[[], int],
     ) -> None:
         self._disk = engine.world.disk
         self._dbpath = engine.dbpath
-        self._fresh = data is None
+        self._is_new = data is None
         if data is None:
-            path = f"{folder}/{take_number():08d}.jsonl"
-            data = DataFile(path, CachedFile(engine.cold, path))
+            path = f"{directory}/{next_file_number():08d}.jsonl"
+            data = DataFile(path, CachedFile(engine.record_cache, path))
         self.data = data
         self._path = f"{self._dbpath}/{data.path}"
         self._file: Any = None
-        self._pieces: list[bytes] = []
+        self._buffer: list[bytes] = []
         self._bytes = 0
         self._lines = 0
 
@@ -51,21 +55,21 @@ class FileWriter:
 
     async def add(self, line: bytes, lines: int) -> None:
         """Buffer `line`, which holds `lines` records, and flush the buffer if it is full."""
-        self._pieces.append(line)
+        self._buffer.append(line)
         self._bytes += len(line)
         self._lines += lines
         if self._bytes >= PIECE_BYTES:
             await self._write()
 
     async def _write(self) -> None:
-        data = b"".join(self._pieces)
-        lines, self._lines, self._bytes, self._pieces = self._lines, 0, 0, []
+        data = b"".join(self._buffer)
+        lines, self._lines, self._bytes, self._buffer = self._lines, 0, 0, []
         await self._disk.submit(THREAD, lambda: self._append(data))
         self.data.extend(data, lines)
 
     def _append(self, data: bytes) -> None:
         if self._file is None:
-            if self._fresh:
+            if self._is_new:
                 self._disk.make_dirs(posixpath.dirname(self._path))
             self._file = self._disk.open(self._path)
             if self._file.size() != self.data.size:
@@ -74,22 +78,22 @@ class FileWriter:
 
     async def finish(self) -> None:
         """Flush the buffer, make the file durable and close it."""
-        if self._pieces:
+        if self._buffer:
             await self._write()
         if self._file is None:
             return
-        await self._disk.submit(THREAD, self._secure)
+        await self._disk.submit(THREAD, self._sync)
 
-    def _secure(self) -> None:
+    def _sync(self) -> None:
         self._file.fdatasync()
         self._file.close()
-        if self._fresh:
+        if self._is_new:
             # Sync existing ancestors too: a process that was killed may have created them without
             # syncing.
-            folder = posixpath.dirname(self._path)
-            while folder != posixpath.dirname(self._dbpath):
-                self._disk.fsync_dir(folder)
-                folder = posixpath.dirname(folder)
+            directory = posixpath.dirname(self._path)
+            while directory != posixpath.dirname(self._dbpath):
+                self._disk.fsync_dir(directory)
+                directory = posixpath.dirname(directory)
 
 
 def file_fields(data: DataFile) -> dict[str, Any]:
@@ -102,33 +106,33 @@ def file_fields(data: DataFile) -> dict[str, Any]:
     }
 
 
-def remove_file_and_folders(disk: Disk, dbpath: str, path: str) -> None:
+def remove_file_and_empty_directories(disk: Disk, dbpath: str, path: str) -> None:
     """Remove a data file and any directories left empty, except the top-level ones."""
     disk.remove(f"{dbpath}/{path}")
-    folder = posixpath.dirname(path)
-    while "/" in folder and not disk.list(f"{dbpath}/{folder}"):
-        disk.remove_dir(f"{dbpath}/{folder}")
-        folder = posixpath.dirname(folder)
+    directory = posixpath.dirname(path)
+    while "/" in directory and not disk.list(f"{dbpath}/{directory}"):
+        disk.remove_dir(f"{dbpath}/{directory}")
+        directory = posixpath.dirname(directory)
 
 
-def remove_orphans(disk: Disk, dbpath: str, named: list[dict[str, Any]]) -> None:
+def remove_orphans(disk: Disk, dbpath: str, listed: list[dict[str, Any]]) -> None:
     """Remove the leftovers of interrupted checkpoints: temporary files and unlisted data files.
 
     Args:
-        named: The manifest's file entries.
+        listed: The manifest's file entries.
     """
     for name in disk.list(dbpath):
-        if name in _ASIDE:
+        if name in _TEMPORARY_FILES:
             disk.remove(f"{dbpath}/{name}")
-    known = {file["path"]: True for file in named}
+    known = {file["path"]: True for file in listed}
     for path in [*_paths(disk, dbpath, "data", 2), *_paths(disk, dbpath, "sessions", 0)]:
         if NAME.fullmatch(posixpath.basename(path)) and path not in known:
-            remove_file_and_folders(disk, dbpath, path)
+            remove_file_and_empty_directories(disk, dbpath, path)
 
 
-def _paths(disk: Disk, dbpath: str, folder: str, depth: int) -> list[str]:
+def _paths(disk: Disk, dbpath: str, directory: str, depth: int) -> list[str]:
     """Return the paths that are `depth` directory levels below a directory."""
-    paths = [f"{folder}/{name}" for name in disk.list(f"{dbpath}/{folder}")]
+    paths = [f"{directory}/{name}" for name in disk.list(f"{dbpath}/{directory}")]
     if not depth:
         return paths
     return [path for inner in paths for path in _paths(disk, dbpath, inner, depth - 1)]

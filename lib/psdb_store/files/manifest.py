@@ -34,7 +34,7 @@ from psdb_base.bson_codec import encode
 from psdb_base.extjson import document_line
 from psdb_base.values import Document
 from psdb_store.files.document_json import read_document
-from psdb_store.files.durable import read_sealed
+from psdb_store.files.durable import read_metadata_file
 from psdb_store.log.lines import seal
 from psdb_store.log.segments import START, Position
 from psdb_world.ports import Disk
@@ -54,11 +54,11 @@ def empty() -> dict[str, Any]:
 
 def read_manifest(disk: Disk, dbpath: str) -> dict[str, Any]:
     """Read the manifest. Raises if it is corrupt or in a newer format."""
-    manifest = read_sealed(disk, f"{dbpath}/{NAME}", "manifest", FORMAT)
-    return empty() if manifest is None else with_plain_paths(manifest)
+    manifest = read_metadata_file(disk, f"{dbpath}/{NAME}", "manifest", FORMAT)
+    return empty() if manifest is None else with_normalized_paths(manifest)
 
 
-def with_plain_paths(manifest: dict[str, Any]) -> dict[str, Any]:
+def with_normalized_paths(manifest: dict[str, Any]) -> dict[str, Any]:
     """Normalize a manifest's paths so that they match directory listings.
 
     Earlier versions allowed an empty database name, which gave paths like `data//collection`.
@@ -83,7 +83,7 @@ def membership_of(manifest: dict[str, Any]) -> tuple[int, Document] | None:
     return manifest.get("membershipIndex", manifest["index"]), read_document(dict(value))[1]
 
 
-def entries_of(manifest: dict[str, Any]) -> int:
+def entry_format_of(manifest: dict[str, Any]) -> int:
     """Return the format of the last log entry that the checkpoint covers."""
     return int(manifest.get("entries", 1))
 
@@ -99,7 +99,7 @@ def files_of(manifest: dict[str, Any]) -> list[dict[str, Any]]:
     return files + [row for row in manifest["sessions"] if "path" in row]
 
 
-def is_inside(path: str) -> bool:
+def is_data_path(path: str) -> bool:
     """Return whether a manifest path stays inside the `data` or `sessions` directory."""
     return path.startswith(("data/", "sessions/")) and ".." not in path.split("/")
 

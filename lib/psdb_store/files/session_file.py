@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from psdb_store.options import StoreOptions
     from psdb_world.ports import Disk
 
-FOLDER: Final = "sessions"
+DIRECTORY: Final = "sessions"
 
 
 class SessionFile:
@@ -51,21 +51,21 @@ class SessionFile:
         engine: Engine,
         changed: list[SessionId],
         records: dict[SessionId, SessionRecord],
-        take_number: Callable[[], int],
+        next_file_number: Callable[[], int],
     ) -> str | None:
         """Make the changed sessions durable; return the old path if the file was replaced.
 
         Args:
             changed: The sessions that changed since the last checkpoint.
             records: All session records as of this checkpoint.
-            take_number: Allocates the number of a new file.
+            next_file_number: Allocates the number of a new file.
         """
         if not changed:
             return None
         old = self._data
-        afresh = old is None or _is_garbage(old, len(changed), len(records), engine.options)
-        writer = FileWriter(engine, None if afresh else old, FOLDER, take_number)
-        if afresh:
+        rewrite = old is None or _is_garbage(old, len(changed), len(records), engine.options)
+        writer = FileWriter(engine, None if rewrite else old, DIRECTORY, next_file_number)
+        if rewrite:
             changed = list(records)
             await writer.add(seal(b'"psdb":"sessions","format":%d}' % FORMAT), 0)
         slice_documents = engine.options.slice_documents
@@ -75,30 +75,34 @@ class SessionFile:
                 await asyncio.sleep(0)
         await writer.finish()
         self._data = writer.data
-        return old.path if old is not None and afresh else None
+        return old.path if old is not None and rewrite else None
 
 
 async def load_sessions(
-    disk: Disk, cold: RecordCache, entry: dict[str, Any], options: StoreOptions, table: SessionTable
+    disk: Disk,
+    record_cache: RecordCache,
+    entry: dict[str, Any],
+    options: StoreOptions,
+    table: SessionTable,
 ) -> SessionFile:
     """Load the session file into `table`. Raises StorageDamagedError if it is corrupt."""
-    data = await open_data_file(disk, cold, entry, options)
-    path = cold.full_path(data.path)
+    data = await open_data_file(disk, record_cache, entry, options)
+    path = record_cache.full_path(data.path)
     records: dict[SessionId, SessionRecord] = {}
-    begun = False
+    header_read = False
     async for block in blocks(disk, path, data.size, options.block_bytes):
-        if not begun:
-            begun = True
+        if not header_read:
+            header_read = True
             header, _, block = block.partition(b"\n")
             check_header(path, header, "sessions")
         if block:
-            _take(records, block)
+            _load_block(records, block)
         await asyncio.sleep(0)
     table.load(records)
     return SessionFile(data)
 
 
-def _take(records: dict[SessionId, SessionRecord], block: bytes) -> None:
+def _load_block(records: dict[SessionId, SessionRecord], block: bytes) -> None:
     for row in parse_block(block):
         gone = row.get("gone")
         if gone is not None:
@@ -121,7 +125,7 @@ def _line(lsid: SessionId, record: SessionRecord | None) -> bytes:
     )
 
 
-def _is_garbage(data: DataFile, more: int, live: int, options: StoreOptions) -> bool:
+def _is_garbage(data: DataFile, appended: int, live: int, options: StoreOptions) -> bool:
     """Estimate from the average line size whether the file would be mostly garbage."""
-    garbage = data.size * (1 - live / (data.lines + more))
+    garbage = data.size * (1 - live / (data.lines + appended))
     return garbage >= options.compact_garbage_bytes and garbage * 2 >= data.size

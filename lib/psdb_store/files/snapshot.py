@@ -27,15 +27,15 @@ import orjson
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
 from psdb_store.files.data_file import verify
-from psdb_store.files.durable import parse_sealed, replace_file
+from psdb_store.files.durable import parse_metadata_line, replace_file
 from psdb_store.files.manifest import (
     FORMAT,
     NAME,
-    entries_of,
+    entry_format_of,
     files_of,
-    is_inside,
+    is_data_path,
     position_of,
-    with_plain_paths,
+    with_normalized_paths,
 )
 from psdb_store.log.journal import THREAD as JOURNAL_THREAD
 from psdb_store.log.lines import seal
@@ -105,12 +105,12 @@ async def pin(engine: Engine) -> Pinned:
         unpin_log()
         raise
 
-    def both() -> None:
+    def release_all() -> None:
         release()
         unpin_log()
 
     manifest = _parse(line)
-    return Pinned(line, manifest, position_of(manifest), engine, both)
+    return Pinned(line, manifest, position_of(manifest), engine, release_all)
 
 
 class Incoming:
@@ -131,22 +131,22 @@ class Incoming:
         self.manifest = _parse(line)
         self.position = position_of(self.manifest)
         self._files = files_of(self.manifest)
-        take_number = engine.checkpointer.take_number
+        next_file_number = engine.checkpointer.next_file_number
         for file in self._files:
-            number = take_number()
+            number = next_file_number()
             file["path"] = f"{posixpath.dirname(file['path'])}/{number:08d}.jsonl"
-            if not is_inside(file["path"]):
+            if not is_data_path(file["path"]):
                 raise MongoError(
                     Code.OPERATION_FAILED, f"the snapshot names a path outside: {file['path']}"
                 )
-        self.manifest["nextFile"] = take_number()
+        self.manifest["nextFile"] = next_file_number()
         self._open: tuple[int, DiskFile] | None = None
 
     async def write(self, number: int, offset: int, data: bytes) -> None:
         """Write the next chunk of a file. Chunks must arrive in order."""
         if not 0 <= number < len(self._files):
             raise MongoError(Code.BAD_VALUE, f"the snapshot has no file {number}")
-        self._check_store()
+        self._check_engine_open()
         await self._disk.submit(THREAD, lambda: self._write(number, offset, data))
 
     def _write(self, number: int, offset: int, data: bytes) -> None:
@@ -160,7 +160,7 @@ class Incoming:
             raise MongoError(Code.OPERATION_FAILED, "a piece of the snapshot is missing")
         file.write(data)
 
-    def _check_store(self) -> None:
+    def _check_engine_open(self) -> None:
         """Raise once another snapshot is being installed, because it reuses these file numbers."""
         if self._engine.is_closed:
             raise MongoError(Code.OPERATION_FAILED, "another snapshot was installed meanwhile")
@@ -178,22 +178,22 @@ class Incoming:
 
     async def finish(self) -> None:
         """Make all files durable and verify them against the manifest. Raises on a mismatch."""
-        self._check_store()
+        self._check_engine_open()
         await self._disk.submit(THREAD, self._close)
-        await self._disk.submit(THREAD, self._secure_folders)
+        await self._disk.submit(THREAD, self._sync_directories)
         for file in self._files:
             await verify(self._disk, self._path(file), file, self._engine.options.block_bytes)
 
-    def _secure_folders(self) -> None:
+    def _sync_directories(self) -> None:
         """Fsync every directory that contains a received file, and its ancestors, once each."""
-        folders: dict[str, None] = {}
+        directories: dict[str, None] = {}
         for file in self._files:
-            folder = posixpath.dirname(self._path(file))
-            while folder != posixpath.dirname(self._engine.dbpath):
-                folders[folder] = None
-                folder = posixpath.dirname(folder)
-        for folder in folders:
-            self._disk.fsync_dir(folder)
+            directory = posixpath.dirname(self._path(file))
+            while directory != posixpath.dirname(self._engine.dbpath):
+                directories[directory] = None
+                directory = posixpath.dirname(directory)
+        for directory in directories:
+            self._disk.fsync_dir(directory)
 
     async def abandon(self) -> None:
         """Remove the files received so far, unless the engine is closed.
@@ -223,36 +223,36 @@ class Incoming:
         await old.close(save=False)
         await self._disk.submit(THREAD, lambda: None)  # drain another snapshot's pending write
         await self._disk.submit(JOURNAL_THREAD, self._switch)
-        _forget(old.catalog)
+        _mark_dropped(old.catalog)
         return await Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)
 
     def _switch(self) -> None:
-        folder = f"{self._engine.dbpath}/journal"
+        directory = f"{self._engine.dbpath}/journal"
         before = self.position
         segment = Segment(
             segment_name(before.index + 1),
             before,
             None,
             self._engine.world.clock.now_ms(),
-            format=entries_of(self.manifest),
+            format=entry_format_of(self.manifest),
         )
-        path = f"{folder}/{segment.name}{NEW_SUFFIX}"
+        path = f"{directory}/{segment.name}{NEW_SUFFIX}"
         file = self._disk.open(path)
         file.truncate(0)
         file.write(header_line(segment))
         file.fdatasync()
         file.close()
-        self._disk.fsync_dir(folder)
+        self._disk.fsync_dir(directory)
         line = seal(orjson.dumps(self.manifest)[1:])
         replace_file(self._disk, f"{self._engine.dbpath}/{NAME}", line)
 
 
-def _forget(catalog: Catalog) -> None:
+def _mark_dropped(catalog: Catalog) -> None:
     for c in catalog.all():
         c.dropped = True
 
 
 def _parse(line: bytes) -> dict[str, Any]:
-    manifest = parse_sealed("the snapshot's manifest", line, "manifest", FORMAT)
+    manifest = parse_metadata_line("the snapshot's manifest", line, "manifest", FORMAT)
     del manifest["c"]  # the checksum
-    return with_plain_paths(manifest)
+    return with_normalized_paths(manifest)

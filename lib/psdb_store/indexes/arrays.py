@@ -15,13 +15,15 @@ from psdb_query.describe import text_of, type_name
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 
-_BESIDE_TEXT: Final = 201
-_BESIDE_WILDCARD: Final = 7246301
+_TEXT_ARRAY: Final = 201
+_WILDCARD_ARRAY: Final = 7246301
 _NO_GEO_KEYS: Final = 16755
-_NOT_A_PLACE: Final = 16804
+_INVALID_LOCATION: Final = 16804
 
 
-def refusal(index: Index, doc: Document, arrays: MultikeyPaths | None) -> MongoError | None:
+def restriction_error(
+    index: Index, doc: Document, arrays: MultikeyPaths | None
+) -> MongoError | None:
     """Return the error with which an index rejects a document, or None if it accepts it.
 
     Args:
@@ -37,13 +39,13 @@ def refusal(index: Index, doc: Document, arrays: MultikeyPaths | None) -> MongoE
     return None
 
 
-def _beside_wildcard(_doc: Document, name: str, _direction: Any, mask: int) -> MongoError | None:
+def _check_wildcard(_doc: Document, name: str, _direction: Any, mask: int) -> MongoError | None:
     if not mask or name.endswith("$**"):
         return None
-    return MongoError(_BESIDE_WILDCARD, f"field {name} cannot be indexed as an array (multikey)")
+    return MongoError(_WILDCARD_ARRAY, f"field {name} cannot be indexed as an array (multikey)")
 
 
-def _of_places(doc: Document, name: str, direction: Any, mask: int) -> MongoError | None:
+def _check_2dsphere(doc: Document, name: str, direction: Any, mask: int) -> MongoError | None:
     if direction != "2dsphere":
         return None
     # Imported lazily: only servers with a geospatial index need it.
@@ -67,7 +69,7 @@ def _of_places(doc: Document, name: str, direction: Any, mask: int) -> MongoErro
     )
 
 
-def _in_plane(doc: Document, name: str, direction: Any, _mask: int) -> MongoError | None:
+def _check_2d(doc: Document, name: str, direction: Any, _mask: int) -> MongoError | None:
     values = (
         () if direction != "2d" else paths.values_along(doc, paths.split(name), expand_leaf=False)
     )
@@ -79,25 +81,25 @@ def _in_plane(doc: Document, name: str, direction: Any, _mask: int) -> MongoErro
             and any(type(item) not in (dict, list) for item in value)
         ):
             return MongoError(
-                _NOT_A_PLACE, "location object expected, location array not in correct format"
+                _INVALID_LOCATION, "location object expected, location array not in correct format"
             )
     return None
 
 
-def _beside_text(doc: Document, name: str, _direction: Any, _mask: int) -> MongoError | None:
+def _check_text(doc: Document, name: str, _direction: Any, _mask: int) -> MongoError | None:
     if name in ("_fts", "_ftsx"):
         return None
     values = paths.values_along(doc, paths.split(name), expand_leaf=False)
     if not any(type(value) is list for value in values):
         return None
     return MongoError(
-        _BESIDE_TEXT, f"Field '{name}' of text index contains an array in document: {text_of(doc)}"
+        _TEXT_ARRAY, f"Field '{name}' of text index contains an array in document: {text_of(doc)}"
     )
 
 
 _KINDS: Final = {
-    "2d": _in_plane,
-    "2dsphere": _of_places,
-    "text": _beside_text,
-    "wildcard": _beside_wildcard,
+    "2d": _check_2d,
+    "2dsphere": _check_2dsphere,
+    "text": _check_text,
+    "wildcard": _check_wildcard,
 }

@@ -15,14 +15,14 @@ from typing import Final, TypeAlias
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import refusal
+from psdb_store.indexes.arrays import restriction_error
 from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
-_TURNS: Final = 16
+_YIELDS_PER_BATCH: Final = 16
 """The number of yields to the event loop per batch.
 
 A concurrent write needs several loop iterations, and generating keys (words, array elements, paths)
@@ -42,28 +42,28 @@ async def build(
     c.index_list_changed()
     index.removed = removed = set[bytes]()
     runs, done = Runs(), 0
-    step = max(1, slice_documents // _TURNS)
+    step = max(1, slice_documents // _YIELDS_PER_BATCH)
     for records in c.batches(slice_documents):
         for start in range(0, len(records), step):
-            some = records[start : start + step]
-            runs.extend(_latest_entries(index, c, some))
-            done += len(some)
+            batch = records[start : start + step]
+            runs.extend(_latest_entries(index, c, batch))
+            done += len(batch)
             if progress is not None:
                 progress(done, max(done, c.count))
             await asyncio.sleep(0)
-            check_wanted(c, index)
+            check_not_aborted(c, index)
     for entries in runs.drain(slice_documents):
         index.add_all([entry for entry in entries if entry not in removed] if removed else entries)
         if index.unique:
-            _note_conflicts(index, entries)
+            _record_conflicts(index, entries)
         if progress is not None:
             progress(done, max(done, c.count))
         await asyncio.sleep(0)
-        check_wanted(c, index)
+        check_not_aborted(c, index)
     index.removed = None
 
 
-def check_wanted(c: Collection, index: Index) -> None:
+def check_not_aborted(c: Collection, index: Index) -> None:
     """Raise IndexBuildAborted (276) if the index or its collection has been dropped."""
     if c.dropped:
         raise _aborted(index, "collection dropped")
@@ -98,29 +98,31 @@ def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
         index.skipped[rid] = None
         return []
     index.note_paths(paths)
-    tail = rid.to_bytes(8, "big")
-    return [key + tail for key in keys]
+    suffix = rid.to_bytes(8, "big")
+    return [key + suffix for key in keys]
 
 
-def _note_conflicts(index: Index, entries: list[bytes]) -> None:
+def _record_conflicts(index: Index, entries: list[bytes]) -> None:
     """Record the duplicate keys among sorted entries that were just inserted."""
     assert index.conflicts is not None
     # Skip keys already known to be duplicates: they may have any number of entries.
-    fresh = [entry for entry in entries if entry[:-8] not in index.conflicts]
-    if fresh:
-        index.conflicts.update(dict.fromkeys(index.repeated(fresh[0], fresh[-1])))
+    unchecked = [entry for entry in entries if entry[:-8] not in index.conflicts]
+    if unchecked:
+        index.conflicts.update(dict.fromkeys(index.duplicate_keys(unchecked[0], unchecked[-1])))
 
 
 def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
     """Return a document's keys and multikey paths. Raises if the index rejects it."""
     keys, paths = index.keys_and_paths(doc)
-    refused = refusal(index, doc, paths)
-    if refused is not None:
-        raise refused
+    error = restriction_error(index, doc, paths)
+    if error is not None:
+        raise error
     return keys, paths
 
 
-def lenient_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], MultikeyPaths | None]:
+def keys_during_build(
+    index: Index, doc: Document, rid: int
+) -> tuple[list[bytes], MultikeyPaths | None]:
     """Return the keys for an index being built, deferring any violation to the end of the build."""
     try:
         keys, paths = _new_keys(index, doc)
@@ -173,7 +175,9 @@ def abandon(c: Collection, index: Index) -> None:
 
 def index_entries(c: Collection, index: Index) -> list[bytes]:
     """Compute an index's entries for the whole collection without yielding."""
-    return [one for records in c.batches(YIELD_DOCUMENTS) for one in record_entries(index, records)]
+    return [
+        entry for records in c.batches(YIELD_DOCUMENTS) for entry in record_entries(index, records)
+    ]
 
 
 def record_entries(index: Index, records: list[Record]) -> list[bytes]:
@@ -187,15 +191,15 @@ def record_entries(index: Index, records: list[Record]) -> list[bytes]:
 
 def check_index(c: Collection, index: Index) -> list[str]:
     """Validate an index against the records; return a message for each kind of mismatch."""
-    wanted: dict[bytes, None] = {}
+    expected: dict[bytes, None] = {}
     for records in c.batches(YIELD_DOCUMENTS):
         for record in records:
-            tail = record.rid.to_bytes(8, "big")
-            for one in index.keys_of(record.peek()):
-                wanted[one + tail] = None
+            suffix = record.rid.to_bytes(8, "big")
+            for key in index.keys_of(record.peek()):
+                expected[key + suffix] = None
     found = dict.fromkeys(index.entries())
-    missing = sum(1 for entry in wanted if entry not in found)
-    extra = sum(1 for entry in found if entry not in wanted)
+    missing = sum(1 for entry in expected if entry not in found)
+    extra = sum(1 for entry in found if entry not in expected)
     problems = []
     if missing:
         problems.append(f"{missing} entries missing in index {index.name}")

@@ -180,7 +180,7 @@ class Runs:
 
     def _end_run(self) -> None:
         run, self._latest = sorted(self._latest), []
-        self._runs.append(deque(map(_encode, _pieces(run, LEAF_ENTRIES))))
+        self._runs.append(deque(map(_encode, _batches(run, LEAF_ENTRIES))))
 
     def drain(self, size: int) -> Iterator[list[bytes]]:
         """Yield sorted batches of at most `size` entries, freeing memory along the way."""
@@ -189,16 +189,16 @@ class Runs:
         # entries to `list.sort` in C.
         leaves = merge(*map(_drained, self._runs))
         pool: list[bytes] = []
-        while some := list(islice(leaves, len(self._runs) + size // LEAF_ENTRIES)):
-            pool += chain.from_iterable(some)
+        while batch := list(islice(leaves, len(self._runs) + size // LEAF_ENTRIES)):
+            pool += chain.from_iterable(batch)
             pool.sort()
-            end = bisect_left(pool, some[-1][0])  # no later leaf has a smaller entry
-            yield from _pieces(pool[:end], size)
+            end = bisect_left(pool, batch[-1][0])  # no later leaf has a smaller entry
+            yield from _batches(pool[:end], size)
             del pool[:end]
-        yield from _pieces(pool, size)
+        yield from _batches(pool, size)
 
 
-def _pieces(entries: list[bytes], size: int) -> Iterator[list[bytes]]:
+def _batches(entries: list[bytes], size: int) -> Iterator[list[bytes]]:
     return (entries[at : at + size] for at in range(0, len(entries), size))
 
 

@@ -38,7 +38,7 @@ _NO_GEO_KEYS: Final = 16755
 _NOT_A_PAIR: Final = 13026
 _OUT_OF_GRID: Final = 13027
 _ONE_NUMBER: Final = 13068
-_NOT_A_PLACE: Final = 16804
+_INVALID_LOCATION: Final = 16804
 
 
 def make_sphere(spec: Document, collation: Collation | None) -> KeyMaker:
@@ -63,9 +63,9 @@ def grid_of(spec: Document) -> Grid:
 
 def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) -> KeyMaker:
     plain: list[KeyMaker | None] = []
-    places: list[tuple[str, ...]] = []
+    field_paths: list[tuple[str, ...]] = []
     for name, direction in spec["key"].items():
-        places.append(paths.split(name))
+        field_paths.append(paths.split(name))
         maker = None
         if direction != kind:
             maker = make_plain({name: sign_of(direction)}, collation, sparse=False)
@@ -74,21 +74,21 @@ def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         parts: list[list[bytes]] = []
         masks: list[int] = []
-        is_placed = False
-        for parts_of_path, maker in zip(places, plain, strict=True):
+        has_geometry = False
+        for parts_of_path, maker in zip(field_paths, plain, strict=True):
             if maker is not None:
-                found, met = maker(doc)
+                found, multikey = maker(doc)
                 parts.append(found)
-                masks.append(met[0] if met else 0)
+                masks.append(multikey[0] if multikey else 0)
                 continue
             numbers, mask = _cells_along(doc, parts_of_path, cells)
-            is_placed = is_placed or bool(numbers)
-            parts.append([key(Int64(one)) for one in numbers] or [NULL_KEY])
+            has_geometry = has_geometry or bool(numbers)
+            parts.append([key(Int64(cell)) for cell in numbers] or [NULL_KEY])
             masks.append(mask)
-        if not is_placed:
+        if not has_geometry:
             return [], None
-        made = list(dict.fromkeys(map(b"".join, product(*parts))))
-        return made, (tuple(masks) if len(made) > 1 or any(masks) else None)
+        result = list(dict.fromkeys(map(b"".join, product(*parts))))
+        return result, (tuple(masks) if len(result) > 1 or any(masks) else None)
 
     return keys
 
@@ -107,11 +107,11 @@ def _cells_along(doc: Document, parts: tuple[str, ...], cells: Cells) -> tuple[I
         else:
             numbers.update(dict.fromkeys(cells(value, doc)))
     if len(parts) > 1:
-        mask |= _arrays_on_the_way(doc, parts)
+        mask |= _intermediate_arrays(doc, parts)
     return numbers, mask
 
 
-def _arrays_on_the_way(doc: Document, parts: tuple[str, ...]) -> int:
+def _intermediate_arrays(doc: Document, parts: tuple[str, ...]) -> int:
     mask = 0
     for at in range(1, len(parts)):
         values = paths.values_along(doc, parts[:at], expand_leaf=False)
@@ -141,9 +141,9 @@ def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:
         return []
     if not is_number(items[0]):
         if type(items[0]) is dict or type(items[0]) is list:
-            return [one for item in items for one in _flat_cells(grid, item, _doc)]
+            return [cell for item in items for cell in _flat_cells(grid, item, _doc)]
         raise MongoError(
-            _NOT_A_PLACE, "location object expected, location array not in correct format"
+            _INVALID_LOCATION, "location object expected, location array not in correct format"
         )
     if len(items) < 2:
         raise MongoError(_ONE_NUMBER, "geo field only has 1 element")

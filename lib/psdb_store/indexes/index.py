@@ -39,7 +39,7 @@ def after_prefix(prefix: bytes) -> bytes | None:
     return stripped[:-1] + bytes((stripped[-1] + 1,))
 
 
-def _rests_on(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:
+def _key_fields(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:
     """Return the top-level fields that an index's keys depend on; None means any field."""
     names = [*spec["key"], *(partial.paths if partial is not None else ())]
     if kind == "text":
@@ -66,10 +66,10 @@ class Index:
         conflicts: During a build, the keys that may violate uniqueness.
         skipped: During a build, the ids of the records that could not be indexed.
         removed: During a build, the entries removed by writes, which the builder must not insert.
-        rests_on: The top-level fields that the keys depend on; None means any field.
+        key_fields: The top-level fields that the keys depend on; None means any field.
         finished: Opens when the build ends, successfully or not.
         stopped: The error that aborts the build, if any.
-        claims: Number of commands that created the index or were told that it exists.
+        ref_count: Number of commands that created the index or were told that it exists.
     """
 
     def __init__(
@@ -91,17 +91,17 @@ class Index:
         self.ready = True
         self.finished = Latch()
         self.stopped: MongoError | None = None
-        self.claims = 1
+        self.ref_count = 1
         self.conflicts: dict[bytes, None] | None = None
         self.skipped: dict[int, None] | None = None
         self.removed: set[bytes] | None = None
         self._masks: list[int] = [0] * len(spec["key"])
         self._make_keys = make_keys
-        self.rests_on = _rests_on(spec, kind, partial)
+        self.key_fields = _key_fields(spec, kind, partial)
         self._tree: Entries | None = None
-        self.describe(spec)
+        self.update_spec(spec)
 
-    def describe(self, spec: Document) -> None:
+    def update_spec(self, spec: Document) -> None:
         """Adopt a specification that differs from the current one only in mutable options."""
         self.spec = spec
         self.name: str = spec["name"]
@@ -160,10 +160,12 @@ class Index:
         entries = self.simple_entries(docs, rids)
         if entries is not None:
             return entries, []
-        made = list(map(self.key_maker, docs))
+        generated = list(map(self.key_maker, docs))
         return [
-            key + _pack_rid(rid) for rid, (keys, _) in zip(rids, made, strict=True) for key in keys
-        ], [arrays for _, arrays in made if arrays is not None]
+            key + _pack_rid(rid)
+            for rid, (keys, _) in zip(rids, generated, strict=True)
+            for key in keys
+        ], [arrays for _, arrays in generated if arrays is not None]
 
     def simple_entries(self, docs: list[Document], rids: list[int]) -> list[bytes] | None:
         """Compute one entry per document in bulk; None unless each key is one top-level value."""
@@ -178,14 +180,14 @@ class Index:
             keys = map(order.descending, keys)
         return list(map(add, keys, map(_pack_rid, rids)))
 
-    def is_untouched(self, old: Document, new: Document) -> bool:
+    def has_same_keys(self, old: Document, new: Document) -> bool:
         """Return True if two versions of a document are certain to have the same keys.
 
         Most updates leave most indexed fields unchanged, so this usually avoids key generation.
         """
-        return self.rests_on is not None and all(
+        return self.key_fields is not None and all(
             order.identical(old.get(name, MISSING), new.get(name, MISSING))
-            for name in self.rests_on
+            for name in self.key_fields
         )
 
     def scan(
@@ -220,7 +222,7 @@ class Index:
         if tree is None:
             tree = self._ordered()
         if reverse:
-            return self._scan_back(tree, start, end, after, limit)
+            return self._scan_reverse(tree, start, end, after, limit)
         if after is not None:
             start = max(start, after[0] + after[1].to_bytes(_RID_BYTES, "big") + b"\0")
         # `end` is a bare prefix and entries end in a record id below 0x80…, so no entry equals
@@ -238,7 +240,7 @@ class Index:
         """Count the entries in the range [low, high). Both bounds are key prefixes."""
         return self._ordered().between(low, high)
 
-    def _scan_back(
+    def _scan_reverse(
         self,
         tree: Any,
         start: bytes,
@@ -274,16 +276,16 @@ class Index:
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
         """Return one of `keys` that belongs to a record other than `rid`, if any."""
         tree = self._ordered()
-        own = rid.to_bytes(_RID_BYTES, "big")
+        suffix = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
             for entry in tree.irange(key, key + b"\xff"):
-                if entry[-8:] != own:
+                if entry[-8:] != suffix:
                     return key
         return None
 
-    def repeated(self, first: bytes, last: bytes) -> list[bytes]:
+    def duplicate_keys(self, first: bytes, last: bytes) -> list[bytes]:
         """Return the duplicate keys from the key of entry `first` to that of entry `last`."""
-        keys = [one[:-8] for one in self._ordered().irange(first[:-8], last[:-8] + b"\xff")]
+        keys = [entry[:-8] for entry in self._ordered().irange(first[:-8], last[:-8] + b"\xff")]
         return [key for key, following in pairwise(keys) if key == following]
 
     def note_paths(self, paths: MultikeyPaths | None) -> None:
@@ -295,8 +297,8 @@ class Index:
 
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Add a record's entries, ignoring those already present."""
-        tail = rid.to_bytes(_RID_BYTES, "big")
-        self._ordered().update([key + tail for key in keys])
+        suffix = rid.to_bytes(_RID_BYTES, "big")
+        self._ordered().update([key + suffix for key in keys])
 
     def add_all(self, entries: list[bytes]) -> None:
         """Add encoded entries, given in any order."""
@@ -304,11 +306,11 @@ class Index:
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Remove a record's entries, ignoring those not present."""
-        tail = rid.to_bytes(_RID_BYTES, "big")
+        suffix = rid.to_bytes(_RID_BYTES, "big")
         for key in keys:
-            self._ordered().discard(key + tail)
+            self._ordered().discard(key + suffix)
             if self.removed is not None:
-                self.removed.add(key + tail)
+                self.removed.add(key + suffix)
 
     def fill(self, entries: list[bytes]) -> None:
         """Replace the contents with encoded entries, given in any order."""
@@ -360,8 +362,8 @@ class IdIndex(Index):
         return len(self._ids) * _ID_BYTES + super().size_bytes
 
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
-        held = self._ids.get(keys[0])
-        return None if held is None or held == rid else keys[0]
+        holder = self._ids.get(keys[0])
+        return None if holder is None or holder == rid else keys[0]
 
     def holds(self, key: bytes, rid: int) -> bool:
         return self._ids.get(key) == rid
@@ -409,11 +411,11 @@ def _key_value(index: Index, doc: Document, key: bytes | None) -> Document:
     for name, direction in index.key_pattern.items():
         found = _first_value(doc, name)
         if key is not None and direction in (1, -1):
-            for one in paths.values_along(doc, paths.split(name)):
-                part = order.key(None if one is MISSING else one, index.collation)
+            for element in paths.values_along(doc, paths.split(name)):
+                part = order.key(None if element is MISSING else element, index.collation)
                 part = order.descending(part) if direction == -1 else part
                 if key.startswith(part, at):
-                    found, at = one, at + len(part)
+                    found, at = element, at + len(part)
                     break
         value[name] = None if found is MISSING else found
     return value
@@ -424,6 +426,8 @@ def _first_value(doc: Any, path: str) -> Any:
     value = doc
     for part in path.split("."):
         if type(value) is list:
-            value = next((one for one in value if type(one) is dict and part in one), MISSING)
+            value = next(
+                (element for element in value if type(element) is dict and part in element), MISSING
+            )
         value = value.get(part, MISSING) if type(value) is dict else MISSING
     return value

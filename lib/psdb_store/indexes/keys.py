@@ -47,8 +47,8 @@ def component(value: Any, direction: Any, collation: Collation | None) -> bytes:
         if collation is not None:
             value = key(value, collation)
         return key(Int64(hash64(value)))
-    made = key(value, collation)
-    return descending(made) if direction < 0 else made
+    encoded = key(value, collation)
+    return descending(encoded) if direction < 0 else encoded
 
 
 def sign_of(direction: Any) -> int:
@@ -99,22 +99,22 @@ def make_plain(pattern: dict[str, Any], collation: Collation | None, *, sparse: 
 
 def _single(name: str, direction: Any, collation: Collation | None, sparse: bool) -> KeyMaker:
     """Return the key generator for a single top-level field, by far the most common case."""
-    down = direction < 0
+    is_reversed = direction < 0
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         value = doc.get(name, MISSING)
         if type(value) is list:
             elements = value or [UNDEFINED]
-            made = [key(element, collation) for element in elements]
-            if down:
-                made = [descending(one) for one in made]
-            return list(dict.fromkeys(made)), (1,)
+            encoded = [key(element, collation) for element in elements]
+            if is_reversed:
+                encoded = [descending(component_key) for component_key in encoded]
+            return list(dict.fromkeys(encoded)), (1,)
         if value is MISSING:
             if sparse:
                 return [], None
             value = None
-        one = key(value, collation)
-        return [descending(one) if down else one], None
+        component_key = key(value, collation)
+        return [descending(component_key) if is_reversed else component_key], None
 
     return keys
 
@@ -142,9 +142,9 @@ class _Expansion:
         count = len(self._paths)
         masks = [0] * count
         keys: dict[bytes, None] = {}
-        nowhere: list[tuple[Any, tuple[str, ...]]] = [_NO_POSITION] * count
+        no_positions: list[tuple[Any, tuple[str, ...]]] = [_NO_POSITION] * count
         fixed, found = [MISSING] * count, [False] * count
-        self._expand(doc, list(self._paths), fixed, found, nowhere, masks, keys)
+        self._expand(doc, list(self._paths), fixed, found, no_positions, masks, keys)
         return list(keys), tuple(masks)
 
     def _expand(
@@ -233,13 +233,13 @@ class _Expansion:
             for at, parts in enumerate(rest)
         ]
         for element in array:
-            branch, there = list(fixed), list(found)
+            branch, branch_found = list(fixed), list(found)
             for at in fields:
                 if rest[at]:
-                    there[at] = False
+                    branch_found[at] = False
                 else:
                     branch[at] = element
-            self._expand(element, rest, branch, there, positions, masks, keys)
+            self._expand(element, rest, branch, branch_found, positions, masks, keys)
 
     def _position(self, array: list[Any], parts: tuple[str, ...]) -> tuple[Any, tuple[str, ...]]:
         """Resolve a numeric first path component as an index into the array."""

@@ -42,8 +42,8 @@ def _lazy(module: str, name: str) -> Callable[[Document, Collation | None], KeyM
 
     def make(spec: Document, collation: Collation | None) -> KeyMaker:
         maker = getattr(import_module(f"psdb_store.indexes.{module}"), name)
-        made: KeyMaker = maker(spec, collation)
-        return made
+        key_maker: KeyMaker = maker(spec, collation)
+        return key_maker
 
     return make
 

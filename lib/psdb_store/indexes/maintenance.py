@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import refusal
-from psdb_store.indexes.builds import keys_or_none, lenient_keys
+from psdb_store.indexes.arrays import restriction_error
+from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.records.collection import Collection
@@ -18,16 +18,16 @@ def plan_keys(
     planned = []
     for index in c.secondary:
         if not index.ready:
-            planned.append((index, *lenient_keys(index, doc, rid)))
+            planned.append((index, *keys_during_build(index, doc, rid)))
             continue
         keys, paths = index.keys_and_paths(doc)
-        refused = refusal(index, doc, paths)
-        if refused is not None:
-            raise refused
+        error = restriction_error(index, doc, paths)
+        if error is not None:
+            raise error
         if index.unique or index.prepare_unique:
-            taken = index.conflict(keys, rid)
-            if taken is not None:
-                raise duplicate_key_error(c.ns, index, doc, taken)
+            duplicate = index.conflict(keys, rid)
+            if duplicate is not None:
+                raise duplicate_key_error(c.ns, index, doc, duplicate)
         planned.append((index, keys, paths))
     return planned
 
@@ -40,28 +40,28 @@ def plan_change(
     for index in c.secondary:
         if not index.ready:
             old_keys = keys_or_none(index, old_doc)
-            keys, paths = lenient_keys(index, doc, rid)
-        elif index.is_untouched(old_doc, doc):
+            keys, paths = keys_during_build(index, doc, rid)
+        elif index.has_same_keys(old_doc, doc):
             continue
         else:
             old_keys, old_paths = index.keys_and_paths(old_doc)
             keys, paths = index.keys_and_paths(doc)
-            refused = refusal(index, doc, paths)
-            if refused is not None and refusal(index, old_doc, old_paths) is None:
-                raise refused
+            error = restriction_error(index, doc, paths)
+            if error is not None and restriction_error(index, old_doc, old_paths) is None:
+                raise error
         if keys == old_keys:
             continue
-        before, now = frozenset(old_keys), frozenset(keys)
-        added = [one for one in keys if one not in before]
+        before, after = frozenset(old_keys), frozenset(keys)
+        added = [key for key in keys if key not in before]
         if index.ready and (index.unique or index.prepare_unique):
-            taken = index.conflict(added, rid)
-            if taken is not None:
-                raise duplicate_key_error(c.ns, index, doc, taken)
-        planned.append((index, [one for one in old_keys if one not in now], added, paths))
+            duplicate = index.conflict(added, rid)
+            if duplicate is not None:
+                raise duplicate_key_error(c.ns, index, doc, duplicate)
+        planned.append((index, [key for key in old_keys if key not in after], added, paths))
     return planned
 
 
-def enter_all(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
+def index_batch(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
     """Index a batch of new documents. Return False, changing nothing, if any is rejected."""
     try:
         planned = [(index, *index.entries_of(docs, rids)) for index in indexes]

@@ -14,58 +14,58 @@ from psdb_query.describe import text_of
 from psdb_query.text.languages import find_language
 
 _NUMBERS: Final = (int, float, Int64, Decimal128)
-_TWO_PLACES: Final = 16800
-_PLACE_NOT_FIRST: Final = 16801
+_TWO_GEO_FIELDS: Final = 16800
+_GEO_FIELD_NOT_FIRST: Final = 16801
 _WEIGHT_BOUND: Final = 1_000_000_000
 _BITS_MAX: Final = 32
 TEXT_VERSION: Final = 3
 SPHERE_VERSIONS: Final = (2, 3)
 
 
-def _refuse(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
+def _error(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
     return MongoError(code, message)
 
 
-def settle(spec: Document, kind: str) -> Document:
+def normalize(spec: Document, kind: str) -> Document:
     """Validate a specification and add the defaults of its index type. Idempotent.
 
     Raises CannotCreateIndex (67) and other errors, as MongoDB does.
     """
     plugins = {value for value in spec["key"].values() if type(value) is str}
     if len(plugins) > 1:
-        raise _refuse("Can't use more than one index plugin for a single index.")
+        raise _error("Can't use more than one index plugin for a single index.")
     if kind != "text" and plugins and any(name.endswith("$**") for name in spec["key"]):
-        raise _refuse("wildcard indexes have ascending and descending fields only")
-    settle_kind = _KINDS.get(kind)
-    return spec if settle_kind is None else settle_kind(spec)
+        raise _error("wildcard indexes have ascending and descending fields only")
+    normalize_kind = _KINDS.get(kind)
+    return spec if normalize_kind is None else normalize_kind(spec)
 
 
-def _settle_sphere(spec: Document) -> Document:
+def _normalize_2dsphere(spec: Document) -> Document:
     version = spec.get("2dsphereIndexVersion", 3)
     if _float(version) not in SPHERE_VERSIONS:
-        raise _refuse(
+        raise _error(
             f"unsupported geo index version {{ 2dsphereIndexVersion : {text_of(version)} }}, only "
             "support versions: [2,3]"
         )
     return {**spec, "2dsphereIndexVersion": int(version)}
 
 
-def _settle_flat(spec: Document) -> Document:
+def _normalize_2d(spec: Document) -> Document:
     values = list(spec["key"].values())
     if values.count("2d") > 1:
-        raise _refuse("can't have 2 geo fields", _TWO_PLACES)
+        raise _error("can't have 2 geo fields", _TWO_GEO_FIELDS)
     if values[0] != "2d":
-        raise _refuse("2d has to be first in index", _PLACE_NOT_FIRST)
+        raise _error("2d has to be first in index", _GEO_FIELD_NOT_FIRST)
     _check_no_collation(spec, "2d")
     bits = _float(spec.get("bits", 26))
     if not 1 <= bits <= _BITS_MAX:
-        raise _refuse(
+        raise _error(
             f"bits for hash must be > 0 and <= 32, but {bits:g} bits were specified",
             Code.INVALID_OPTIONS,
         )
     low, high = _float(spec.get("min", -180.0)), _float(spec.get("max", 180.0))
     if not low < high:
-        raise _refuse(
+        raise _error(
             f"region for hash must be valid and have positive area, but [{low:g}, {high:g}] was "
             "specified",
             Code.INVALID_OPTIONS,
@@ -76,14 +76,14 @@ def _settle_flat(spec: Document) -> Document:
 def _check_no_collation(spec: Document, kind: str) -> None:
     collation = spec.get("collation", {})
     if collation.get("locale", "simple") != "simple":
-        raise _refuse(f"Index type '{kind}' does not support collation: {text_of(collation)}")
+        raise _error(f"Index type '{kind}' does not support collation: {text_of(collation)}")
 
 
 def _float(value: Any) -> float:
     return float(value.to_decimal()) if type(value) is Decimal128 else float(value)
 
 
-def _settle_text(spec: Document) -> Document:
+def _normalize_text(spec: Document) -> Document:
     weights = _weights(spec)
     result: Document = {}
     for name, value in spec.items():
@@ -97,7 +97,7 @@ def _settle_text(spec: Document) -> Document:
     result["language_override"] = _language_override(spec)
     version = _float(spec.get("textIndexVersion", TEXT_VERSION))
     if version not in range(1, TEXT_VERSION + 1):
-        raise _refuse(f"bad text index version: {version:g}")
+        raise _error(f"bad text index version: {version:g}")
     result["textIndexVersion"] = int(version)
     return result
 
@@ -111,14 +111,14 @@ def _default_language(spec: Document) -> str:
     if oldest and not name:
         return "english"
     if find_language(name, 1 if oldest else TEXT_VERSION) is None:
-        raise _refuse("default_language is not valid")
+        raise _error("default_language is not valid")
     return str(name)
 
 
 def _language_override(spec: Document) -> str:
     name: str = spec.get("language_override", "language")
     if not name or "." in name or name.startswith("$"):
-        raise _refuse("language_override is not valid")
+        raise _error("language_override is not valid")
     return name
 
 
@@ -130,10 +130,10 @@ def _text_key(spec: Document) -> Document:
         at = names.index("_fts")
         plain = [value for name, value in key.items() if name != "_fts"]
         if names[at + 1 : at + 2] != ["_ftsx"] or "text" in plain:
-            raise _refuse("expected _ftsx right behind _fts, and no other text field")
+            raise _error("expected _ftsx right behind _fts, and no other text field")
         return key
     if "_fts" in key or "_ftsx" in key:
-        raise _refuse("the names _fts and _ftsx are those of a text index's own fields")
+        raise _error("the names _fts and _ftsx are those of a text index's own fields")
     result: Document = {}
     for name, value in key.items():
         if value != "text":
@@ -148,7 +148,7 @@ def _check_adjacent(values: list[Any]) -> None:
     first = values.index("text")
     count = values.count("text")
     if values[first : first + count].count("text") != count:
-        raise _refuse("'text' fields in index must all be adjacent")
+        raise _error("'text' fields in index must all be adjacent")
 
 
 def _weights(spec: Document) -> Document:
@@ -160,22 +160,22 @@ def _weights(spec: Document) -> Document:
         if value == "text" and name != "_fts":
             found.setdefault(name, 1)
     if not found:
-        raise _refuse("text index needs weights or text fields")
+        raise _error("text index needs weights or text fields")
     for name, value in found.items():
         if type(value) not in _NUMBERS:
-            raise _refuse("weight for text index needs numeric type")
+            raise _error("weight for text index needs numeric type")
         if not 0 < _float(value) < _WEIGHT_BOUND:
-            raise _refuse(
+            raise _error(
                 "text index weight must be in the exclusive interval (0,1000000000) but found: "
                 f"{_float(value):g}"
             )
         if name != "$**" and (not name or name.startswith("$") or name.endswith(".")):
-            raise _refuse(f"weight cannot be set on the field '{name}'")
+            raise _error(f"weight cannot be set on the field '{name}'")
     return {name: found[name] for name in sorted(found)}
 
 
 _KINDS: Final[dict[str, Callable[[Document], Document]]] = {
-    "2d": _settle_flat,
-    "2dsphere": _settle_sphere,
-    "text": _settle_text,
+    "2d": _normalize_2d,
+    "2dsphere": _normalize_2dsphere,
+    "text": _normalize_text,
 }

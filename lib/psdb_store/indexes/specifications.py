@@ -108,7 +108,7 @@ _FLAGS: Final = frozenset(("clustered", "hidden", "prepareUnique", "sparse", "un
 _IDENTIFYING: Final = ("collation", "partialFilterExpression", "wildcardProjection")
 
 
-def _refuse(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
+def _error(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
     return MongoError(code, message)
 
 
@@ -130,14 +130,14 @@ def check(
         spec = {name: value for name, value in spec.items() if name in _OPTIONS}
     for name in spec:
         if name not in _OPTIONS:
-            raise _refuse(
+            raise _error(
                 f"The field '{name}' is not valid for an index specification. "
                 f"Specification: {text_of(spec)}",
                 Code.INVALID_INDEX_SPECIFICATION_OPTION,
             )
     for name in ("key", "name"):
         if name not in spec:
-            raise _refuse(
+            raise _error(
                 f"The '{name}' field is a required property of an index specification",
                 Code.FAILED_TO_PARSE,
             )
@@ -164,15 +164,17 @@ def check(
                 result[name] = True
             continue
         result[name] = value
-    _settle_collation(result, collection_collation, kind)
-    return special_specifications.settle(result, kind)
+    _normalize_collation(result, collection_collation, kind)
+    return special_specifications.normalize(result, kind)
 
 
-def _settle_collation(result: Document, collection_collation: Document | None, kind: str) -> None:
-    asked = result.pop("collation", None)
-    if asked is None and kind not in ("2d", "text"):
-        asked = collection_collation
-    full = full_collation(asked) if asked else None
+def _normalize_collation(
+    result: Document, collection_collation: Document | None, kind: str
+) -> None:
+    requested = result.pop("collation", None)
+    if requested is None and kind not in ("2d", "text"):
+        requested = collection_collation
+    full = full_collation(requested) if requested else None
     if full is not None:
         result["collation"] = full
 
@@ -203,7 +205,7 @@ def _check_options(spec: Document) -> None:
     for name, value in spec.items():
         known = _OPTIONS[name]
         if not known[1](value):
-            raise _refuse(
+            raise _error(
                 f"The field '{name}' has value {name}: {text_of(value)}, which is not convertible "
                 "to bool"
                 if known[0] == "bool"
@@ -211,20 +213,20 @@ def _check_options(spec: Document) -> None:
                 Code.TYPE_MISMATCH,
             )
     if spec.get("collation") == {}:
-        raise _refuse("The field 'collation' cannot be an empty object.", Code.BAD_VALUE)
+        raise _error("The field 'collation' cannot be an empty object.", Code.BAD_VALUE)
     _check_engine(spec.get("storageEngine", _NO_ENGINE))
     if "clustered" in spec and "unique" not in spec:
         if not is_true(spec["clustered"]):
-            raise _refuse("Value 'false' for field 'clustered' is invalid", _NOT_CLUSTERED)
-        raise _refuse("The 'unique' field is required when 'clustered' is specified")
+            raise _error("Value 'false' for field 'clustered' is invalid", _NOT_CLUSTERED)
+        raise _error("The 'unique' field is required when 'clustered' is specified")
     version = spec.get("v", 2)
     if type(version) in (float, Decimal128) and as_integer(version) is None:
-        raise _refuse(
+        raise _error(
             f"Index version must be representable as a 32-bit integer, but got {text_of(version)}",
             Code.BAD_VALUE,
         )
     if version not in (1, 2) or type(version) is bool:
-        raise _refuse(
+        raise _error(
             f"Invalid index specification {text_of(spec)}; cannot create an index with "
             f"v={text_of(version)}"
         )
@@ -232,39 +234,39 @@ def _check_options(spec: Document) -> None:
 
 def _check_engine(options: Any) -> None:
     if type(options) is not dict:
-        raise _refuse('"storageEngine" options must be a document if present')
+        raise _error('"storageEngine" options must be a document if present')
     if not options:
-        raise _refuse(
+        raise _error(
             'Empty "storageEngine" options are invalid. Please remove the field or include valid '
             "options."
         )
     for name, value in options.items():
         if type(value) is not dict:
-            raise _refuse(f"'storageEngine.{name}' has to be an embedded document.", Code.BAD_VALUE)
+            raise _error(f"'storageEngine.{name}' has to be an embedded document.", Code.BAD_VALUE)
 
 
 def _check_kind(spec: Document, kind: str) -> None:
     """Reject mixed index types, and options that belong to a different type."""
     wild = [name for name in spec["key"] if name == "$**" or name.endswith(".$**")]
     if kind == "text" and any(spec["key"][name] != "text" for name in wild):
-        raise _refuse("Can't use more than one index plugin for a single index.")
+        raise _error("Can't use more than one index plugin for a single index.")
     if kind == "text" and any(name != "$**" for name in wild):
-        raise _refuse("Index key contains an illegal field name: field name starts with '$'.")
+        raise _error("Index key contains an illegal field name: field name starts with '$'.")
     if kind == "wildcard" and spec.get("v") == 1:
-        raise _refuse("Index type 'wildcard' is not allowed with index version v: 1")
+        raise _error("Index type 'wildcard' is not allowed with index version v: 1")
     if "weights" in spec and (kind != "text" or type(spec["weights"]) is not dict):
-        raise _refuse(
+        raise _error(
             f"Invalid index specification {text_of(spec)}; the field 'weights' can only be "
             "specified with text indexes, and is a document"
         )
     if "wildcardProjection" not in spec:
         return
     if kind != "wildcard":
-        raise _refuse(
+        raise _error(
             "The field 'wildcardProjection' is only allowed in 'wildcard' indexes", Code.BAD_VALUE
         )
     if type(spec["wildcardProjection"]) is not dict:
-        raise _refuse(
+        raise _error(
             "The field 'wildcardProjection' must be a non-empty object, but got "
             f"{type_name(spec['wildcardProjection'])}",
             Code.TYPE_MISMATCH,
@@ -281,7 +283,7 @@ def _check_id(spec: Document) -> None:
         allowed |= {"unique"}
     for name in spec:
         if name not in allowed:
-            raise _refuse(
+            raise _error(
                 f"The field '{name}' is not valid for an _id index specification. "
                 f"Specification: {text_of({**spec, 'v': spec.get('v', 2)})}",
                 Code.INVALID_INDEX_SPECIFICATION_OPTION,
@@ -290,22 +292,22 @@ def _check_id(spec: Document) -> None:
 
 def _check_key(key: Document, spec: Document) -> None:
     if not key:
-        raise _refuse("Index keys cannot be empty.")
+        raise _error("Index keys cannot be empty.")
     if len(key) > INDEX_FIELDS_MAX:
-        raise _refuse("too many fields in compound index", _TOO_MANY_FIELDS)
-    if spec["name"] == "_id_" or (list(key) == ["_id"] and _is_opposite(key["_id"])):
-        raise _refuse(
+        raise _error("too many fields in compound index", _TOO_MANY_FIELDS)
+    if spec["name"] == "_id_" or (list(key) == ["_id"] and _is_minus_one(key["_id"])):
+        raise _error(
             "The field 'key' for an _id index must be {_id: 1}, but got " + text_of(key),
             Code.BAD_VALUE,
         )
     for name, value in key.items():
         if value == "wildcard" and not name.endswith("$**"):
-            raise _refuse("No wildcard index field is specified for the wildcard index", 7246202)
+            raise _error("No wildcard index field is specified for the wildcard index", 7246202)
         _check_direction(value)
         _check_field_name(name)
 
 
-def _is_opposite(value: Any) -> bool:
+def _is_minus_one(value: Any) -> bool:
     """Return whether a direction is -1, which is not allowed for an index on `_id` alone."""
     return type(value) in _NUMBERS and order.equal(value, -1)
 
@@ -314,14 +316,14 @@ def _check_direction(value: Any) -> None:
     if type(value) in _NUMBERS:
         number = float(value.to_decimal()) if type(value) is Decimal128 else float(value)
         if math.isnan(number):
-            raise _refuse("Values in the index key pattern cannot be NaN.")
+            raise _error("Values in the index key pattern cannot be NaN.")
         if number == 0:
-            raise _refuse("Values in the index key pattern cannot be 0.")
+            raise _error("Values in the index key pattern cannot be 0.")
     elif type(value) is str:
         if value not in PLUGINS:
-            raise _refuse(f"Unknown index plugin '{value}'")
+            raise _error(f"Unknown index plugin '{value}'")
     else:
-        raise _refuse(
+        raise _error(
             f"Values in v:2 index key pattern cannot be of type {type_name(value)}. "
             "Only numbers > 0, numbers < 0, and strings are allowed."
         )
@@ -329,46 +331,46 @@ def _check_direction(value: Any) -> None:
 
 def _check_field_name(name: str) -> None:
     if not name:
-        raise _refuse("Index keys cannot be an empty field.")
+        raise _error("Index keys cannot be an empty field.")
     parts = name.split(".")
     for at, part in enumerate(parts):
         if not part:
-            raise _refuse("Index keys cannot contain an empty field.")
+            raise _error("Index keys cannot contain an empty field.")
         if part == "$**" and at == len(parts) - 1:
             continue
         if part[0] == "$" and not (at > 0 and part in ("$id", "$ref", "$db")):
-            raise _refuse("Index key contains an illegal field name: field name starts with '$'.")
+            raise _error("Index key contains an illegal field name: field name starts with '$'.")
 
 
 def _check_name(name: str) -> None:
     if not name:
-        raise _refuse("index name cannot be empty")
+        raise _error("index name cannot be empty")
     if name == "*":
-        raise _refuse("The index name '*' is not valid.", Code.BAD_VALUE)
+        raise _error("The index name '*' is not valid.", Code.BAD_VALUE)
     if "\0" in name:
-        raise _refuse("index name cannot contain an embedded null byte")
+        raise _error("index name cannot contain an embedded null byte")
 
 
 def _check_combinations(spec: Document, kind: str) -> None:
     key = spec["key"]
     if "partialFilterExpression" in spec and is_true(spec.get("sparse", False)):
-        raise _refuse('cannot mix "partialFilterExpression" and "sparse" options')
+        raise _error('cannot mix "partialFilterExpression" and "sparse" options')
     hashed = [name for name, value in key.items() if value == "hashed"]
     if len(hashed) > 1:
-        raise _refuse(
+        raise _error(
             "A maximum of one index field is allowed to be hashed but found "
             f"{len(hashed)} for 'key' {text_of(key)}",
             _HASHED_TWICE,
         )
     if hashed and is_true(spec.get("unique", False)):
-        raise _refuse(
+        raise _error(
             "Currently hashed indexes cannot guarantee uniqueness. Use a regular index.",
             _UNIQUE_HASHED,
         )
     if kind == "wildcard":
         _check_wildcard(spec)
     elif "wildcardProjection" in spec:
-        raise _refuse(
+        raise _error(
             "The field 'wildcardProjection' is only allowed when 'key' is {\"$**\": ±1}",
             Code.BAD_VALUE,
         )
@@ -379,30 +381,30 @@ def _check_combinations(spec: Document, kind: str) -> None:
 def _check_wildcard(spec: Document) -> None:
     for option in ("sparse", "unique", "expireAfterSeconds"):
         if option in spec and (option == "expireAfterSeconds" or is_true(spec[option])):
-            raise _refuse(f"Index type 'wildcard' does not support the {option} option")
+            raise _error(f"Index type 'wildcard' does not support the {option} option")
     check_wildcard(spec["key"], spec.get("wildcardProjection"))
 
 
 def _check_expiry(spec: Document) -> None:
     seconds = spec["expireAfterSeconds"]
     if not _is_number(seconds):
-        raise _refuse(
+        raise _error(
             "TTL index 'expireAfterSeconds' option must be numeric, but received a type of "
             f"'{type_name(seconds)}'. Index spec: {text_of(spec)}"
         )
     number = float(seconds.to_decimal()) if type(seconds) is Decimal128 else float(seconds)
     if len(spec["key"]) - ("_fts" in spec["key"]) > 1:  # `_fts` and `_ftsx` count as one field
-        raise _refuse(
+        raise _error(
             "TTL indexes are single-field indexes, compound indexes do not support TTL. "
             f"Index spec: {text_of(spec)}"
         )
     if math.isnan(number) or number > _TTL_SECONDS_MAX:
-        raise _refuse(
+        raise _error(
             "TTL index 'expireAfterSeconds' option must be within an acceptable range, try a "
             f"different number. Index spec: {text_of(spec)}"
         )
     if number < 0:
-        raise _refuse(
+        raise _error(
             "TTL index 'expireAfterSeconds' option cannot be less than 0. "
             f"Index spec: {text_of(spec)}"
         )
@@ -438,19 +440,19 @@ def same_or_conflict(existing: Iterable[Document], spec: Document) -> str | None
             if is_id_pattern(spec["key"]):
                 return str(other["name"])
             if _options(other) == _options(spec):
-                raise _refuse(
+                raise _error(
                     f"Index already exists with a different name: {other['name']}",
                     Code.INDEX_OPTIONS_CONFLICT,
                 )
-            raise _refuse(
+            raise _error(
                 "An equivalent index already exists with a different name and options. "
                 f"Requested index: {text_of(spec)}, existing index: {text_of(other)}",
                 Code.INDEX_OPTIONS_CONFLICT,
             )
     if index_kind(spec["key"]) == "text" and any(index_kind(o["key"]) == "text" for o in present):
-        raise _refuse("only one text index per collection allowed", Code.INDEX_OPTIONS_CONFLICT)
+        raise _error("only one text index per collection allowed", Code.INDEX_OPTIONS_CONFLICT)
     if len(present) >= INDEXES_PER_COLLECTION_MAX:
-        raise _refuse(
+        raise _error(
             f"add index fails, too many indexes for the collection, key: {text_of(spec['key'])}"
         )
     return None
@@ -458,14 +460,14 @@ def same_or_conflict(existing: Iterable[Document], spec: Document) -> str | None
 
 def _same_name(other: Document, spec: Document) -> str:
     if _signature(other) != _signature(spec):
-        raise _refuse(
+        raise _error(
             "An existing index has the same name as the requested index. When index names are "
             "not specified, they are auto generated and can cause conflicts. Please refer to our "
             f"documentation. Requested index: {text_of(spec)}, existing index: {text_of(other)}",
             Code.INDEX_KEY_SPECS_CONFLICT,
         )
     if _options(other) != _options(spec):
-        raise _refuse(
+        raise _error(
             "An equivalent index already exists with the same name but different options. "
             f"Requested index: {text_of(spec)}, existing index: {text_of(other)}",
             Code.INDEX_OPTIONS_CONFLICT,
@@ -491,7 +493,7 @@ def _conditions(expression: Document) -> list[Any]:
     found: list[Any] = []
     for name, value in expression.items():
         if name == "$and":
-            found += [one for part in value for one in _conditions(part)]
+            found += [condition for part in value for condition in _conditions(part)]
         elif name == "$or":
             found.append({name: sorted(map(_conditions, value), key=order.key)})
         elif type(value) is dict and next(iter(value), "").startswith("$"):

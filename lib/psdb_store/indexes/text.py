@@ -34,8 +34,8 @@ def make_text(spec: Document, collation: Collation | None) -> KeyMaker:  # noqa:
     fields = fields_of_text(spec)
     names = list(spec["key"])
     at = names.index(TERM)
-    ahead = [_plain(spec, name) for name in names[:at]]
-    behind = [_plain(spec, name) for name in names[at + 2 :]]
+    leading = [_plain(spec, name) for name in names[:at]]
+    trailing = [_plain(spec, name) for name in names[at + 2 :]]
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         scores = fields.scores(doc)
@@ -48,13 +48,13 @@ def make_text(spec: Document, collation: Collation | None) -> KeyMaker:  # noqa:
                 f"{_TERMS_MAX}",
             )
         words = [key(term) + key(score) for term, score in scores.items()]
-        before = [maker(doc) for maker in ahead]
-        after = [maker(doc) for maker in behind]
+        before = [maker(doc) for maker in leading]
+        after = [maker(doc) for maker in trailing]
         masks = [found[1][0] if found[1] else 0 for found in before]
         masks += [0, 0, *(found[1][0] if found[1] else 0 for found in after)]
         parts = [*(found[0] for found in before), words, *(found[0] for found in after)]
-        made = list(dict.fromkeys(map(b"".join, product(*parts))))
-        return made, (tuple(masks) if len(made) > 1 or any(masks) else None)
+        result = list(dict.fromkeys(map(b"".join, product(*parts))))
+        return result, (tuple(masks) if len(result) > 1 or any(masks) else None)
 
     return keys
 

@@ -22,30 +22,32 @@ def make_wildcard(spec: Document, collation: Collation | None) -> KeyMaker:
     names = list(spec["key"])
     at = next(i for i, name in enumerate(names) if name == "$**" or name.endswith(".$**"))
     root = names[at][: -len(".$**")] if names[at] != "$**" else ""
-    down = sign_of(spec["key"][names[at]]) < 0
-    shape = _Shape(root, spec.get("wildcardProjection"))
-    ahead = _others(spec["key"], names[:at], collation)
-    behind = _others(spec["key"], names[at + 1 :], collation)
+    is_reversed = sign_of(spec["key"][names[at]]) < 0
+    coverage = _Coverage(root, spec.get("wildcardProjection"))
+    leading = _others(spec["key"], names[:at], collation)
+    trailing = _others(spec["key"], names[at + 1 :], collation)
     compound = len(names) > 1
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         found: dict[bytes, None] = {}
-        met = shape.collect(doc, lambda path, value: _note(found, path, value, collation, down))
+        is_multikey = coverage.collect(
+            doc, lambda path, value: _add_key(found, path, value, collation, is_reversed)
+        )
         if not compound:
-            return list(found), ((1,) if met else None)
+            return list(found), ((1,) if is_multikey else None)
         if not found:
-            found[key(None) + (descending(key(None)) if down else key(None))] = None
-        before, before_paths = ahead(doc)
-        after, after_paths = behind(doc)
-        if (before_paths or after_paths) and met:
+            found[key(None) + (descending(key(None)) if is_reversed else key(None))] = None
+        before, before_paths = leading(doc)
+        after, after_paths = trailing(doc)
+        if (before_paths or after_paths) and is_multikey:
             raise MongoError(
                 Code.CANNOT_INDEX_PARALLEL_ARRAYS,
                 f"cannot index parallel arrays [{names[at]}] in a compound wildcard index",
             )
-        masks = (*(before_paths or (0,) * at), int(met))
+        masks = (*(before_paths or (0,) * at), int(is_multikey))
         masks += after_paths or (0,) * (len(names) - at - 1)
-        made = [a + w + b for a in before for w in found for b in after]
-        return made, (masks if any(masks) else None)
+        result = [a + w + b for a in before for w in found for b in after]
+        return result, (masks if any(masks) else None)
 
     return keys
 
@@ -57,14 +59,14 @@ def _others(pattern: Document, names: list[str], collation: Collation | None) ->
     return make_plain(directions, collation, sparse=False)
 
 
-def _note(
-    found: dict[bytes, None], path: str, value: Any, collation: Collation | None, down: bool
+def _add_key(
+    found: dict[bytes, None], path: str, value: Any, collation: Collation | None, is_reversed: bool
 ) -> None:
-    made = key(value, collation)
-    found[key(path) + (descending(made) if down else made)] = None
+    result = key(value, collation)
+    found[key(path) + (descending(result) if is_reversed else result)] = None
 
 
-class _Shape:
+class _Coverage:
     """The set of paths that a wildcard index covers."""
 
     def __init__(self, root: str, projection: Document | None) -> None:
@@ -75,9 +77,9 @@ class _Shape:
         # `{_id: true}` on its own is an inclusion projection.
         self._include = any(paths.values()) or (self._id and not paths)
 
-    def collect(self, doc: Document, note: Any) -> bool:
-        """Call `note(path, value)` for every covered leaf; return whether an array was found."""
-        met = False
+    def collect(self, doc: Document, emit: Any) -> bool:
+        """Call `emit(path, value)` for every covered leaf; return whether an array was found."""
+        is_multikey = False
         stack: list[tuple[str, Any, bool]] = [("", doc, False)]
         while stack:
             path, value, in_array = stack.pop()
@@ -87,13 +89,13 @@ class _Shape:
                     if self._leads_to(child):
                         stack.append((child, inner, False))
             elif type(value) is list and not in_array:
-                met = met or self._covers(path)
+                is_multikey = is_multikey or self._covers(path)
                 if not value and self._covers(path):
-                    note(path, UNDEFINED)
+                    emit(path, UNDEFINED)
                 stack.extend((path, inner, True) for inner in value)
             elif self._covers(path):
-                note(path, value)
-        return met
+                emit(path, value)
+        return is_multikey
 
     def _leads_to(self, path: str) -> bool:
         """Return whether the path, or possibly a path below it, is covered."""

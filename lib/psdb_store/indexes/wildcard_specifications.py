@@ -50,7 +50,7 @@ def check_wildcard(key: Document, projection: Document | None) -> None:
             Code.FAILED_TO_PARSE, "The 'wildcardProjection' field can't be an empty object"
         )
     if regular:
-        _check_left_out(regular, projection)
+        _check_excluded(regular, projection)
     _check_projection(projection)
 
 
@@ -111,7 +111,7 @@ def _check_values(projection: Document) -> None:
             )
 
 
-def _check_left_out(regular: list[str], projection: Document) -> None:
+def _check_excluded(regular: list[str], projection: Document) -> None:
     """Raise if the projection leaves a regular field of a compound index under the wildcard.
 
     A nested document in the projection counts as an included path, whatever it contains.
@@ -129,14 +129,14 @@ def _check_left_out(regular: list[str], projection: Document) -> None:
     if not paths and with_id is not None:
         paths["_id"] = with_id
     for name in sorted(regular):
-        for path in [path for path, is_in in paths.items() if is_in]:
+        for path in [path for path, is_included in paths.items() if is_included]:
             if _is_within(name, path):
                 raise MongoError(
                     _FIELD_INCLUDED,
                     "Index Key and Wildcard Projection cannot contain overlapping fields, however "
                     f"'{name}' index field is overlapping with '{path}' wildcardProjection path",
                 )
-        excluded = [path for path, is_in in paths.items() if not is_in]
+        excluded = [path for path, is_included in paths.items() if not is_included]
         if excluded and not any(_is_within(name, path) for path in excluded):
             raise MongoError(
                 _FIELD_NOT_EXCLUDED if max(excluded) > name else _EXCLUDED_ONLY_BEFORE,

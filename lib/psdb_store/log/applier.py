@@ -45,7 +45,7 @@ APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 The effects of a `prepare` wait for its `commit` or `abort`.
 """
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
-_KIND_AND_PLACE: Final = itemgetter("op", "ui")
+_OP_AND_UUID: Final = itemgetter("op", "ui")
 
 
 class Applier:
@@ -88,11 +88,11 @@ class Applier:
 
     def next_build(self, index: int) -> int | None:
         """Return the position of the next queued entry up to `index` that creates an index."""
-        for place, line in enumerate(self._lines, self.applied.index + 1):
-            if place > index:
+        for position, line in enumerate(self._lines, self.applied.index + 1):
+            if position > index:
                 return None
             if is_catalog(line) and _new_indexes(_parse(line)):
-                return place
+                return position
         return None
 
     async def prepare_build(self, slice_documents: int) -> None:
@@ -126,17 +126,17 @@ class Applier:
         last = self._lines[-1]
         return Position(entry_index(last), entry_term(last), line_hash(last))
 
-    def apply_to(self, index: int, settle: Callable[[int], None]) -> Iterator[TailEntry]:
+    def apply_to(self, index: int, commit_to: Callable[[int], None]) -> Iterator[TailEntry]:
         """Apply the entries up to `index`, yielding the undo information of each.
 
         Args:
-            settle: Called before each entry with the commit index recorded in it. It must apply the
-                catalog changes up to that index, because the entry may depend on them.
+            commit_to: Called before each entry with the commit index recorded in it. It must apply
+                the catalog changes up to that index, because the entry may depend on them.
         """
         while self._lines and self.applied.index < index:
             line = self._lines.popleft()
             body = _parse(line)
-            settle(min(body["commit"], self.applied.index))
+            commit_to(min(body["commit"], self.applied.index))
             entry = self._apply(line, body)
             # The journal verified the hash chain, so this line's hash can be read from the next
             # line.
@@ -156,7 +156,7 @@ class Applier:
             self._prepared.note(entry, body)
             return entry
         changes: list[dict[str, Any]] = []
-        for (op, uuid), group in groupby(body["effects"], _KIND_AND_PLACE):
+        for (op, uuid), group in groupby(body["effects"], _OP_AND_UUID):
             effects = list(group)
             self.effects[op] += len(effects)
             if op == "c":
@@ -168,7 +168,7 @@ class Applier:
             else:
                 entry.applied += [apply_effect(c, effect, at) for effect in effects]
         if changes:
-            entry.on_commit = lambda: self._change(changes, body["wall"])
+            entry.on_commit = lambda: self._apply_catalog_changes(changes, body["wall"])
             entry.changes_catalog = True
         if "lsid" in body:
             lsid = SessionId.from_json(body["lsid"])
@@ -177,7 +177,7 @@ class Applier:
             entry.session = (lsid, before)
         return entry
 
-    def _change(self, changes: list[dict[str, Any]], wall_ms: int) -> None:
+    def _apply_catalog_changes(self, changes: list[dict[str, Any]], wall_ms: int) -> None:
         """Apply catalog changes. A new index is built synchronously unless it was prebuilt."""
         for effect in changes:
             uuid = bytes.fromhex(effect["ui"])

@@ -93,7 +93,7 @@ def updated(
     return line, b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, line)
 
 
-def updated_first(
+def updated_format_1(
     c: Collection, rid: int, raw: bytes, doc: Document, old_doc: Document
 ) -> tuple[bytes, bytes]:
     """Encode an update in entry format 1."""
@@ -113,6 +113,6 @@ def deleted(c: Collection, rid: int, key: bytes, by: str = "") -> bytes:
     return b'%b%d,"k":%b%b}' % (c.log_delete, rid, key, b',"by":"%b"' % by.encode() if by else b"")
 
 
-def with_image(effect: bytes, raw: bytes, doc: Document) -> bytes:
+def with_pre_image(effect: bytes, raw: bytes, doc: Document) -> bytes:
     """Add the document's pre-image to an effect. `raw` is the BSON of the pre-image."""
     return b'%b,"before":%b}' % (effect[:-1], document_line(raw, doc))

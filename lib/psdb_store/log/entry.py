@@ -227,7 +227,7 @@ _session_json: Final = lru_cache(maxsize=1024)(SessionId.json_bytes)
 
 
 @cache
-def _nature(format_: int, kind: str, by: str) -> bytes:
+def _kind_fields(format_: int, kind: str, by: str) -> bytes:
     """Encode the `v`, `kind` and `by` fields, which have few distinct combinations."""
     if format_ == 1:
         return b'"kind":"%b"' % kind.encode()
@@ -258,8 +258,8 @@ def entry_fields(
         b'"index":%d,"term":%d,"time":{"$timestamp":{"t":%d,"i":%d}},"wall":%d,"commit":%d,'
         b'%b,"effects":[%b]'
         % (
-            index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _nature(format_, kind, by),
-            effects,
+            index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _kind_fields(format_, kind,
+            by), effects,
         )
     )  # fmt: skip
     if session is None:

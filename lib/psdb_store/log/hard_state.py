@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_store.files.durable import read_sealed, replace_file, sealed
+from psdb_store.files.durable import metadata_line, read_metadata_file, replace_file
 from psdb_world.ports import World
 
 FORMAT: Final = 1
@@ -36,7 +36,7 @@ class HardState:
     async def open(cls, world: World, dbpath: str) -> HardState:
         """Read the file, or create it in a new data directory."""
         path = f"{dbpath}/{NAME}"
-        fields = read_sealed(world.disk, path, "member", FORMAT)
+        fields = read_metadata_file(world.disk, path, "member", FORMAT)
         if fields is not None:
             return cls(world, path, fields["id"], fields["term"], fields["vote"])
         member = cls(world, path, world.random.uuid().hex(), 0, None)
@@ -55,5 +55,5 @@ class HardState:
 
     async def _save(self) -> None:
         fields = {"id": self.id, "term": self.term, "vote": self.vote}
-        data = sealed("member", FORMAT, fields)
+        data = metadata_line("member", FORMAT, fields)
         await self._disk.submit(THREAD, lambda: replace_file(self._disk, self._path, data))

@@ -8,8 +8,8 @@ During a stream of small writes the last segment is preallocated with spaces, so
 not update the file size (decision 0008). This padding is durably truncated when the journal goes
 idle and before a new segment starts. Crash recovery treats it as a torn tail.
 
-Invariant: `room` is positive only while every appended entry is durable, no write is in flight, and
-the idle timer is set.
+Invariant: `write_through_bytes` is positive only while every appended entry is durable, no write is
+in flight, and the idle timer is set.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from psdb_store.log.segments import (
     entry_previous,
     entry_term,
     header_line,
-    local_line,
+    marker_line,
     segment_name,
 )
 from psdb_store.options import StoreOptions
@@ -49,7 +49,7 @@ _BULK_BYTES: Final = 16 * 1024
 More usually follows, and the event loop can prepare it in the meantime.
 """
 _LINK: Final = b',"previous":"%b"}'
-_UNWAITED: Final = 7
+_WRITES_WITHOUT_WAIT: Final = 7
 """After a write has waited for a group commit in vain, this many writes skip the wait."""
 _WRITES_PER_PAD: Final = 8
 """Preallocate only if the padding holds at least this many writes."""
@@ -66,16 +66,16 @@ class Journal:
         on_failure: Called once, when a write fails.
         is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
             written from the event loop thread (decision 0008).
-        is_lone: The result of `writes_alone` for the writer that called `hold`.
+        has_single_writer: The result of `writes_alone` for the writer that called `hold`.
         commit: Returns the commit index, for marker lines.
-        room: Bytes that `write_through` may write before the segment needs a seek mark, more
-            padding or rotation.
+        write_through_bytes: Bytes that `write_through` may write before the segment needs a seek
+            mark, more padding or rotation.
     """
 
     def __init__(
         self,
         world: World,
-        folder: str,
+        directory: str,
         options: StoreOptions,
         segments: list[Segment],
         file: DiskFile,
@@ -83,28 +83,28 @@ class Journal:
     ) -> None:
         self._disk = world.disk
         self._clock = world.clock
-        self._folder = folder
+        self._directory = directory
         self.configure(options)
         self.segments = segments
         self._file = file
-        self._reader = SegmentReader(world.disk, folder, segments, options.block_bytes)
+        self._reader = SegmentReader(world.disk, directory, segments, options.block_bytes)
         self.end = end
         self.durable = end
         self.failure: MongoError | None = None
-        self.on_durable: Callable[[], None] = _nothing
+        self.on_durable: Callable[[], None] = _noop
         self.on_failure: Callable[[MongoError], None] = _ignore
         self.commit: Callable[[], int] = lambda: 0
         self._pending: list[bytes] = []
         self._pending_first = 0
-        self._is_held = self.is_lone = False
-        self._writer = self._unwaited = 0
-        self._note = self._link = b""  # the prefix and suffix for `write_through`
+        self._is_held = self.has_single_writer = False
+        self._last_writer = self._writes_without_wait = 0
+        self._marker = self._link = b""  # the prefix and suffix for `write_through`
         self.is_sole_copy = options.alone
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
-        self._write_over = Latch()
-        self._noted = -1  # the durable index in the last marker line
-        self._quiet: asyncio.TimerHandle | None = None
+        self._write_done = Latch()
+        self._marked_index = -1  # the durable index in the last marker line
+        self._idle_timer: asyncio.TimerHandle | None = None
         self._writes = 0
         self._busy_since = 0  # the value of `_writes` when last idle
         self._padded = 0  # the offset at which the last segment's padding ends
@@ -114,7 +114,7 @@ class Journal:
     def configure(self, options: StoreOptions) -> None:
         self.options = options
         self._segment_bytes = options.segment_limit_bytes
-        self.room = 0
+        self.write_through_bytes = 0
 
     # -- appending -----------------------------------------------------------------------------
 
@@ -128,19 +128,21 @@ class Journal:
         index = self.end.index + 1
         line = seal(rest + _LINK % self.end.hash.encode())
         bare = line[:-1]
-        self._take_in(index, term, line, bare)
+        self._enqueue(index, term, line, bare)
         return bare
 
     def write_through(self, rest: bytes) -> bytes | None:
         """Write and sync an entry on the event loop thread; then call `written_through`.
 
         Takes and returns the same as `append`. Returns None, without writing, if the entry exceeds
-        `room` or the disk is slow. Raises the fatal error if the disk fails.
+        `write_through_bytes` or the disk is slow. Raises the fatal error if the disk fails.
         """
         line = seal(rest + self._link)
-        data = self._note + line
+        data = self._marker + line
         try:
-            if len(data) <= self.room and self._disk.append_here(THREAD, self._file, data):
+            if len(data) <= self.write_through_bytes and self._disk.append_here(
+                THREAD, self._file, data
+            ):
                 return line[:-1]
         except OSError as error:
             raise self._fail(error).copy() from error
@@ -148,21 +150,21 @@ class Journal:
 
     def written_through(self, term: int, bare: bytes) -> None:
         """Account for the line that `write_through` has made durable."""
-        self._noted = self.end.index
-        self.durable = self.end = Position(self._noted + 1, term, line_hash(bare))
+        self._marked_index = self.end.index
+        self.durable = self.end = Position(self._marked_index + 1, term, line_hash(bare))
         self._writes += 1
-        self._remember(bare)
-        size = len(self._note) + len(bare) + 1
+        self._cache_line(bare)
+        size = len(self._marker) + len(bare) + 1
         self.segments[-1].size += size
-        self._make_room(self.room - size)
+        self._prepare_write_through(self.write_through_bytes - size)
 
-    def _make_room(self, size_bytes: int) -> None:
+    def _prepare_write_through(self, size_bytes: int) -> None:
         """Precompute the next `write_through`, while no client is waiting.
 
         Only a standalone member writes through, so the durable index is also the commit index.
         """
-        self.room = size_bytes
-        self._note = local_line(self.end.index, self.end.index)
+        self.write_through_bytes = size_bytes
+        self._marker = marker_line(self.end.index, self.end.index)
         self._link = _LINK % self.end.hash.encode()
 
     def receive(self, bare: bytes) -> None:
@@ -180,19 +182,19 @@ class Journal:
             raise MongoError(Code.OPERATION_FAILED, f"entry {index} is of another history")
         if entry_format(bare) > FORMAT:
             raise newer_format(f"log entry {index}", entry_format(bare), FORMAT)
-        self._take_in(index, entry_term(bare), bare + b"\n", bare)
+        self._enqueue(index, entry_term(bare), bare + b"\n", bare)
 
-    def _take_in(self, index: int, term: int, line: bytes, bare: bytes) -> None:
+    def _enqueue(self, index: int, term: int, line: bytes, bare: bytes) -> None:
         self.end = Position(index, term, line_hash(bare))
         if not self._pending:
             self._pending_first = index
         self._pending.append(line)
-        self.room = 0
-        self._remember(bare)
+        self.write_through_bytes = 0
+        self._cache_line(bare)
         if not self._is_held:
             self._schedule()
 
-    def _remember(self, bare: bytes) -> None:
+    def _cache_line(self, bare: bytes) -> None:
         """Cache the latest line for log readers."""
         self._recent.append(bare)
         self._recent_bytes += len(bare)
@@ -205,33 +207,37 @@ class Journal:
         That is the case if the same writer also wrote last, and for a few writes after a wait that
         no other writer joined.
         """
-        before, self._writer = self._writer, writer
+        before, self._last_writer = self._last_writer, writer
         if before == writer or not self._disk.durable:
             return True
-        self._unwaited -= 1
-        return self._unwaited >= 0
+        self._writes_without_wait -= 1
+        return self._writes_without_wait >= 0
 
     def hold(self, writer: int) -> None:
         """Defer flushing until `release`, which must be called in the same loop iteration."""
-        self._is_held, self.is_lone = True, self.writes_alone(writer)
+        self._is_held, self.has_single_writer = True, self.writes_alone(writer)
 
     def release(self) -> None:
         """End a `hold`, and flush the pending entries or schedule their flush."""
-        is_lone, self._is_held, self.is_lone = self.is_lone, False, False
-        if self._pending and is_lone and self.options.alone:
-            self.flush_here()
+        has_single_writer, self._is_held, self.has_single_writer = (
+            self.has_single_writer,
+            False,
+            False,
+        )
+        if self._pending and has_single_writer and self.options.alone:
+            self.flush_inline()
         if self._pending:
             self._schedule()
 
     def _schedule(self) -> None:
         if not self._scheduled and self._writing is None:
             self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._end_of_turn)
+            asyncio.get_running_loop().call_soon(self._group_commit)
 
-    def _end_of_turn(self) -> None:
-        self._unwaited = _UNWAITED if len(self._pending) == 1 else 0
+    def _group_commit(self) -> None:
+        self._writes_without_wait = _WRITES_WITHOUT_WAIT if len(self._pending) == 1 else 0
         if self.is_sole_copy and sum(map(len, self._pending)) < _BULK_BYTES:
-            self.flush_here()
+            self.flush_inline()
         self._flush()
 
     def _flush(self) -> None:
@@ -258,7 +264,7 @@ class Journal:
                     break
         return lines, first, end
 
-    def flush_here(self) -> None:
+    def flush_inline(self) -> None:
         """Write the pending entries on the event loop thread, if the disk is known to be fast."""
         if self._pending and self._writing is None and self._disk.is_quick(THREAD):
             lines, first, end = self._take_pending()
@@ -268,19 +274,19 @@ class Journal:
             except OSError as error:
                 self._fail(error)
             else:
-                self._reached(end)
-                self._measure_room()
+                self._advance_durable(end)
+                self._update_write_through()
 
-    def _measure_room(self) -> None:
+    def _update_write_through(self) -> None:
         segment = self.segments[-1]
         if self.options.alone and self.durable is self.end and segment.format == FORMAT:
             limit = min(self._segment_bytes, segment.next_mark)
             limit = min(limit, self._padded) if self._disk.durable else limit
-            self._make_room(limit - segment.size)
+            self._prepare_write_through(limit - segment.size)
 
     def _write(self, lines: list[bytes], first: int, end: Position) -> None:
         """Send a batch to the journal thread. With no lines, only a marker line is written."""
-        work, self.room = self._prepare(lines, first), 0
+        work, self.write_through_bytes = self._prepare(lines, first), 0
         self._writing = asyncio.ensure_future(self._disk.submit(THREAD, work))
         self._writing.add_done_callback(lambda future: self._written(future, end))
 
@@ -292,7 +298,7 @@ class Journal:
             format_ = max(segment.format, entry_format(lines[0]))
             is_used = segment.before.index < self.durable.index
             if format_ > segment.format or (is_used and is_full):
-                return self._prepare_beginning(lines, first, format_, renewed=not is_used)
+                return self._prepare_segment(lines, first, format_, renewed=not is_used)
         data = self._lay_out(segment, lines, first)
         if not lines:
             self._busy_since, padded, self._padded = self._writes, self._padded, 0
@@ -309,17 +315,17 @@ class Journal:
 
     def _lay_out(self, segment: Segment, lines: list[bytes], first: int) -> bytes:
         """Assign offsets to a batch at the end of a segment; return its bytes, marker first."""
-        self._noted = self.durable.index
+        self._marked_index = self.durable.index
         self._writes += 1
-        note = local_line(self._noted, self.commit())
-        offset = segment.size + len(note)
+        marker = marker_line(self._marked_index, self.commit())
+        offset = segment.size + len(marker)
         for index, line in enumerate(lines, first):
             segment.mark(index, offset)
             offset += len(line)
         segment.size = offset
-        return b"".join([note, *lines])
+        return b"".join([marker, *lines])
 
-    def _prepare_beginning(
+    def _prepare_segment(
         self, lines: list[bytes], first: int, format_: int, *, renewed: bool
     ) -> Callable[[], DiskFile]:
         """Return a function that writes a segment header followed by the first batch.
@@ -327,7 +333,7 @@ class Journal:
         If `renewed` is set, the last segment is still empty and is rewritten with a newer format.
         """
         segment = self.segments[-1]
-        blanks_at, self._padded = self._padded and segment.size, 0
+        padding_start, self._padded = self._padded and segment.size, 0
         if renewed:
             segment.format, segment.marks = format_, Marks()
         else:
@@ -336,23 +342,23 @@ class Journal:
         head = header_line(segment)
         segment.size = len(head)
         data = self._lay_out(segment, lines, first)
-        file, disk, folder = self._file, self._disk, self._folder
-        path = f"{folder}/{segment.name}"
+        file, disk, directory = self._file, self._disk, self._directory
+        path = f"{directory}/{segment.name}"
 
         def work() -> DiskFile:
             if renewed:
                 file.close()
                 replace_file(disk, path, head)
                 return _append_synced(disk.open(path), data)
-            if blanks_at:
-                file.truncate(blanks_at)
+            if padding_start:
+                file.truncate(padding_start)
                 file.fdatasync()
             target = disk.open(path)
             if target.size():
                 target.truncate(0)
             target.write(head)
             _append_synced(target, data)
-            disk.fsync_dir(folder)
+            disk.fsync_dir(directory)
             file.close()
             return target
 
@@ -365,58 +371,58 @@ class Journal:
 
     def _written(self, future: asyncio.Future[DiskFile], end: Position) -> None:
         self._writing = None
-        latch, self._write_over = self._write_over, Latch()
+        latch, self._write_done = self._write_done, Latch()
         latch.open()
         error = None if future.cancelled() else future.exception()
         if future.cancelled() or error is not None:
             self._fail(error or asyncio.CancelledError())
             return
         self._file = future.result()
-        self._reached(end)
+        self._advance_durable(end)
 
-    def _reached(self, end: Position) -> None:
+    def _advance_durable(self, end: Position) -> None:
         """Record that the log is durable up to `end`."""
         self.durable = end
         if self._pending:
             self._flush()
-        elif self._quiet is None:
-            self._watch_quiet()
+        elif self._idle_timer is None:
+            self._start_idle_timer()
         self.on_durable()
 
     def _fail(self, error: BaseException) -> MongoError:
         if self.failure is None:
-            self.room = 0
+            self.write_through_bytes = 0
             self.failure = disk_failure(error, "the journal")
             self._pending.clear()
-            if self._quiet is not None:
-                self._quiet.cancel()
-                self._quiet = None
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+                self._idle_timer = None
             self.on_failure(self.failure)
         return self.failure
 
     # -- idle handling ---------------------------------------------------------------------------
 
-    def _watch_quiet(self) -> None:
+    def _start_idle_timer(self) -> None:
         loop = asyncio.get_running_loop()
-        self._quiet = loop.call_later(self.options.quiet_seconds, self._on_quiet, self._writes)
+        self._idle_timer = loop.call_later(self.options.idle_seconds, self._on_idle, self._writes)
 
-    def _on_quiet(self, writes: int) -> None:
-        self._quiet = None
+    def _on_idle(self, writes: int) -> None:
+        self._idle_timer = None
         if self.failure is not None or self._writing is not None or self._scheduled:
-            self.room = 0  # force the next write to restart this timer
+            self.write_through_bytes = 0  # force the next write to restart this timer
         elif writes != self._writes:
-            self._watch_quiet()
-        elif self._noted < self.durable.index:
+            self._start_idle_timer()
+        elif self._marked_index < self.durable.index:
             self._write([], 0, self.durable)
 
     async def settle(self) -> None:
         """Wait until all entries are durable and a marker line records that."""
         while self.failure is None:
             if self._writing is not None:
-                await self._write_over
+                await self._write_done
             elif self._pending:
                 self._flush()
-            elif self._noted < self.durable.index:
+            elif self._marked_index < self.durable.index:
                 self._write([], 0, self.durable)
             else:
                 return
@@ -424,29 +430,29 @@ class Journal:
     async def close(self) -> None:
         """Flush the pending entries, write a final marker line and close the file."""
         await self.settle()
-        if self._quiet is not None:
-            self._quiet.cancel()
-            self._quiet = None
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+            self._idle_timer = None
         self._file.close()
 
     # -- truncation ------------------------------------------------------------------------------
 
-    async def cut(self, end: Position) -> None:
+    async def truncate(self, end: Position) -> None:
         """Remove all entries after `end`, written or not. The caller must not append meanwhile."""
         for _ in range(min(len(self._recent), self.end.index - end.index)):
             self._recent_bytes -= len(self._recent.pop())
-        self.end, self.room = end, 0
+        self.end, self.write_through_bytes = end, 0
         del self._pending[max(0, end.index + 1 - self._pending_first) :]
         await self.settle()
         if self.failure is not None or self.durable.index <= end.index:
             return
         while self.segments[-1].before.index > end.index:
-            gone = self.segments.pop()
-            await self._disk.submit(THREAD, self._last_remover(gone.name))
+            removed = self.segments.pop()
+            await self._disk.submit(THREAD, self._last_remover(removed.name))
         segment = self.segments[-1]
         segment.size = await self._offset_of(segment, end.index + 1)
         segment.marks.drop_above(end.index)
-        path, size = f"{self._folder}/{segment.name}", segment.size
+        path, size = f"{self._directory}/{segment.name}", segment.size
 
         def work() -> DiskFile:
             self._file.close()
@@ -460,11 +466,11 @@ class Journal:
         except OSError as error:
             self._fail(error)
             return
-        self.durable, self._noted = end, -1
+        self.durable, self._marked_index = end, -1
 
     async def _offset_of(self, segment: Segment, index: int) -> int:
         """Return the offset of an entry in a segment, or the segment's size if it is absent."""
-        path = f"{self._folder}/{segment.name}"
+        path = f"{self._directory}/{segment.name}"
         data = await self._disk.submit(THREAD, lambda: self._disk.read(path))
         offset = 0
         for line in data[: segment.size].split(b"\n"):
@@ -481,13 +487,13 @@ class Journal:
         """
 
         def work() -> None:
-            self._disk.remove(f"{self._folder}/{name}")
-            self._disk.fsync_dir(self._folder)
+            self._disk.remove(f"{self._directory}/{name}")
+            self._disk.fsync_dir(self._directory)
 
         return work
 
     def _remover(self, name: str) -> Callable[[], None]:
-        return lambda: self._disk.remove(f"{self._folder}/{name}")
+        return lambda: self._disk.remove(f"{self._directory}/{name}")
 
     # -- reading and retention -------------------------------------------------------------------
 
@@ -520,7 +526,7 @@ class Journal:
             return recent
         # While padding is being overwritten, a read could see an arbitrary part of the write.
         while self._padded and self._writing is not None and self.durable.index < up_to:
-            await self._write_over
+            await self._write_done
         return await self._reader.read(after, up_to)
 
     async def verify_chain(self) -> None:
@@ -540,14 +546,14 @@ class Journal:
         kept = self.size_bytes
         bound = min(checkpointed, needed_after)
         horizon_ms = self._clock.now_ms() - self.options.oplog_retention_ms
-        gone: list[Segment] = []
+        removed: list[Segment] = []
         while len(self.segments) > 1 and kept > self.options.oplog_bytes:
             oldest, following = self.segments[0], self.segments[1]
             if following.before.index > bound or following.wall_ms > horizon_ms:
                 break
             kept -= oldest.size
-            gone.append(self.segments.pop(0))
-        for segment in gone:
+            removed.append(self.segments.pop(0))
+        for segment in removed:
             await self._disk.submit(THREAD, self._remover(segment.name))
 
 
@@ -561,7 +567,7 @@ def _append_synced(file: DiskFile, data: bytes, pad: int = 0, cut: int = 0) -> D
     return file
 
 
-def _nothing() -> None:
+def _noop() -> None:
     """Default callback."""
 
 

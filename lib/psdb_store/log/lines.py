@@ -31,7 +31,7 @@ def is_sound(line: bytes) -> bool:
     return line[:PREFIX_BYTES] == b'{"c":"%08x",' % crc32(memoryview(line)[PREFIX_BYTES:])
 
 
-def are_sound(lines: list[bytes]) -> bool:
+def have_valid_checksums(lines: list[bytes]) -> bool:
     """Return whether every line in a non-empty list has a valid checksum."""
     sums = b"".join([crc32(line[PREFIX_BYTES:]).to_bytes(4) for line in lines])
     wanted = b'{"c":"%b",' % hexlify(sums, b" ", 4).replace(b" ", b'",{"c":"')

@@ -118,7 +118,11 @@ class LogWriter:
         """
         journal, state, schedule = self._journal, self._state, self._schedule
         index, line = journal.end.index + 1, None
-        if journal.is_lone and journal.room > 0 and not state.prepared.known:
+        if (
+            journal.has_single_writer
+            and journal.write_through_bytes > 0
+            and not state.prepared.known
+        ):
             line = journal.write_through(
                 entry_fields(
                     index,
@@ -143,7 +147,7 @@ class LogWriter:
         state.last_at, state.last_wall, state.applier.applied = at, wall_ms, journal.end
         if session is not None:
             state.sessions.note(session.lsid, session.txn_number, session.runs, wall_ms)
-        state.versions.pass_through(index, at, wall_ms, line, applied)
+        state.versions.commit_direct(index, at, wall_ms, line, applied)
         state.waiters.committed(index)
         schedule.log_bytes += len(line)
         if schedule.log_bytes >= schedule.log_bytes_max:
@@ -184,7 +188,7 @@ class LogWriter:
         self._state.prepared.decide(entry, session.lsid, session.txn_number, at, effects)
         return entry.index
 
-    def begin_second(self) -> None:
+    def advance_to_next_second(self) -> None:
         """Advance the clock to the second after that of the last log entry.
 
         Another member, or this one before a restart, may have used timestamps later than that

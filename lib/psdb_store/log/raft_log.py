@@ -98,7 +98,7 @@ class RaftLog:
         schedule = self._schedule
         for line in lines:
             self._journal.receive(line)
-            self._state.take_in(line)
+            self._state.enqueue(line)
             schedule.log_bytes += len(line)
         if schedule.log_bytes >= schedule.log_bytes_max:
             schedule.start()
@@ -111,7 +111,7 @@ class RaftLog:
         error = MongoError(Code.PRIMARY_STEPPED_DOWN, "the write was undone: office was lost")
         state.waiters.interrupt(index, error)
         if position != self._journal.end:
-            await self._journal.cut(position)
+            await self._journal.truncate(position)
 
     # -- leader ----------------------------------------------------------------------------------
 
@@ -125,7 +125,7 @@ class RaftLog:
         self._state.apply_to(self._journal.end.index)
         # The members may have agreed on the format already in the log, so never downgrade.
         self._writer.entry_format = FORMAT if self._alone else self.log_format()
-        self._writer.begin_second()
+        self._writer.advance_to_next_second()
         return self._writer.append_noop()
 
     def bootstrap(self, term: int, membership: Document, entries: int) -> int:

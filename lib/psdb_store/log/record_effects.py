@@ -9,10 +9,10 @@ from psdb_base.bson_codec import encode, encode_plain
 from psdb_base.extjson import EXACT, from_json
 from psdb_base.values import Document
 from psdb_store.files.document_json import read_all_plain, read_document
-from psdb_store.indexes.builds import keys_or_none, lenient_keys
+from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
-from psdb_store.records.batches import insert_batch, takes_batch
+from psdb_store.records.batches import insert_batch, supports_batch_insert
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -27,7 +27,11 @@ def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list
     """Apply inserts to one collection, as a batch if none needs individual handling."""
     rids = [effect["rid"] for effect in effects]
     is_batch = len(rids) > 1 and rids == list(range(c.next_rid, c.next_rid + len(rids)))
-    found = read_all_plain([one["o"] for one in effects]) if is_batch and takes_batch(c) else None
+    found = (
+        read_all_plain([effect["o"] for effect in effects])
+        if is_batch and supports_batch_insert(c)
+        else None
+    )
     if found is None:
         return [_insert(c, effect, at) for effect in effects]
     docs, lines = found
@@ -60,14 +64,14 @@ def _update(c: Collection, effect: dict[str, Any], at: int) -> Applied:
         raw, _, plain = read_document(effect["o"])
     new = Record(old.rid, raw, at, old, doc=None if plain else NOT_PLAIN)
     if c.secondary:
-        _enter_change(c, old.rid, old.document(), new.document())
+        _update_indexes(c, old.rid, old.document(), new.document())
     c.replace(new, old)
     return c, new, old
 
 
-def _enter_change(c: Collection, rid: int, old: Document, new: Document) -> None:
+def _update_indexes(c: Collection, rid: int, old: Document, new: Document) -> None:
     for index in c.secondary:
-        if index.ready and index.is_untouched(old, new):
+        if index.ready and index.has_same_keys(old, new):
             continue
         keys, paths = _new_keys(index, new, rid)
         index.discard(keys_or_none(index, old), rid)
@@ -85,7 +89,7 @@ def _delete(c: Collection, effect: dict[str, Any], at: int) -> Applied:
 
 
 def _new_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], MultikeyPaths | None]:
-    return index.keys_and_paths(doc) if index.ready else lenient_keys(index, doc, rid)
+    return index.keys_and_paths(doc) if index.ready else keys_during_build(index, doc, rid)
 
 
 _APPLY: Final = {"d": _delete, "i": _insert, "u": _update}

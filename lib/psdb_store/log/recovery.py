@@ -13,16 +13,16 @@ from psdb_store.log.journal import THREAD, Journal
 from psdb_store.log.segments import (
     FORMAT,
     NAME,
-    ONLY_BLANKS,
+    ONLY_PADDING,
     START,
     Position,
     Scan,
     Segment,
+    check_torn_tail,
     entry_index,
     entry_term,
     header_line,
     parse_header,
-    refuse_or_cut,
     segment_name,
 )
 from psdb_store.options import StoreOptions
@@ -34,7 +34,7 @@ NEW_SUFFIX: Final = ".new"
 _HEADER_BYTES_MAX: Final = 4096
 
 
-class Opened(Struct, frozen=True):
+class RecoveredJournal(Struct, frozen=True):
     """The result of recovering the log.
 
     Attributes:
@@ -52,79 +52,81 @@ class Opened(Struct, frozen=True):
     cut: tuple[str, int, str] | None
 
 
-async def open_journal(world: World, folder: str, options: StoreOptions, base: Position) -> Opened:
-    """Recover the journal in `folder`. Entries up to `base` are already checkpointed.
+async def open_journal(
+    world: World, directory: str, options: StoreOptions, base: Position
+) -> RecoveredJournal:
+    """Recover the journal in `directory`. Entries up to `base` are already checkpointed.
 
     Raises StorageDamagedError if durable data is corrupt or missing.
     """
     disk = world.disk
-    disk.make_dirs(folder)
-    finish_install(disk, folder, base)
+    disk.make_dirs(directory)
+    finish_install(disk, directory, base)
     # A killed process may have left unsynced bytes, and recovery is about to rely on them. Only the
     # last segment can have any: each segment is durable before the next one starts.
-    newest = [f"{folder}/{name}" for name in disk.list(folder) if NAME.fullmatch(name)][-1:]
+    newest = [f"{directory}/{name}" for name in disk.list(directory) if NAME.fullmatch(name)][-1:]
 
     def refresh() -> None:
         for path in newest:
             disk.refresh(path)
 
     await disk.submit(THREAD, refresh)
-    segments, torn = _read_headers(disk, folder, base)
+    segments, torn = _read_headers(disk, directory, base)
     if not segments:
         if base.index:
-            path = f"{folder}/{torn[0]}" if torn else folder
+            path = f"{directory}/{torn[0]}" if torn else directory
             raise StorageDamagedError(path, 1 if torn else 0, "the journal's header is missing")
-        _remove_torn(disk, folder, torn, base, base)
+        _remove_torn(disk, directory, torn, base, base)
         torn = []
-        first = _first_segment(world, folder, FORMAT if options.alone else 1)
+        first = _first_segment(world, directory, FORMAT if options.alone else 1)
         segments = [first]
-    start = _start_segment(segments, base, folder)
+    start = _start_segment(segments, base, directory)
     scan = Scan(segments[start].before, base.index)
-    cut = await _scan(disk, folder, segments, start, scan, base, torn)
-    _check_base(scan, segments[start], folder, base)
-    path = f"{folder}/{segments[-1].name}"
+    cut = await _scan(disk, directory, segments, start, scan, base, torn)
+    _check_base(scan, segments[start], directory, base)
+    path = f"{directory}/{segments[-1].name}"
     file = disk.open(path)
 
-    def secure() -> None:
+    def sync() -> None:
         if file.size() > segments[-1].size:
             # Sync now: if the truncated bytes reappeared before a later segment, they would look
             # like corruption.
             file.truncate(segments[-1].size)
             file.fdatasync()
         # The killed process may also have left unsynced directory entries.
-        disk.fsync_dir(folder)
-        disk.fsync_dir(posixpath.dirname(folder))
+        disk.fsync_dir(directory)
+        disk.fsync_dir(posixpath.dirname(directory))
 
-    await disk.submit(THREAD, secure)
-    journal = Journal(world, folder, options, segments, file, scan.end)
-    return Opened(journal, scan.lines, base, scan.commit, cut)
+    await disk.submit(THREAD, sync)
+    journal = Journal(world, directory, options, segments, file, scan.end)
+    return RecoveredJournal(journal, scan.lines, base, scan.commit, cut)
 
 
-def finish_install(disk: Disk, folder: str, base: Position) -> None:
+def finish_install(disk: Disk, directory: str, base: Position) -> None:
     """Complete an interrupted snapshot installation, or discard it if it never committed."""
-    for name in disk.list(folder):
+    for name in disk.list(directory):
         if not name.endswith(NEW_SUFFIX):
             continue
-        path = f"{folder}/{name}"
+        path = f"{directory}/{name}"
         segment = parse_header(path, _first_line(disk, path))
         if segment is None or segment.before != base:
             disk.remove(path)
             continue
-        for other in disk.list(folder):
+        for other in disk.list(directory):
             if NAME.fullmatch(other):
-                disk.remove(f"{folder}/{other}")
+                disk.remove(f"{directory}/{other}")
         # Make the removals durable first: an old segment that reappeared could sort after the new
         # one.
-        disk.fsync_dir(folder)
-        disk.rename(path, f"{folder}/{segment.name}")
-        disk.fsync_dir(folder)
+        disk.fsync_dir(directory)
+        disk.rename(path, f"{directory}/{segment.name}")
+        disk.fsync_dir(directory)
 
 
-def _first_segment(world: World, folder: str, format_: int) -> Segment:
+def _first_segment(world: World, directory: str, format_: int) -> Segment:
     """Create the segment that starts at entry 1. `open_journal` makes it durable."""
     segment = Segment(segment_name(1), START, None, world.clock.now_ms(), format=format_)
     head = header_line(segment)
-    file = world.disk.open(f"{folder}/{segment.name}")
+    file = world.disk.open(f"{directory}/{segment.name}")
     file.truncate(0)
     file.write(head)
     file.close()
@@ -132,17 +134,17 @@ def _first_segment(world: World, folder: str, format_: int) -> Segment:
     return segment
 
 
-def _read_headers(disk: Disk, folder: str, base: Position) -> tuple[list[Segment], list[str]]:
+def _read_headers(disk: Disk, directory: str, base: Position) -> tuple[list[Segment], list[str]]:
     """Read all headers; return the chain of segments and the names of files with a torn header.
 
     Only the last file may lack a header, after a crash during its creation. Old segments that
     precede the chain, because a crash undid their removal, are removed again.
     """
-    names = [name for name in disk.list(folder) if NAME.fullmatch(name)]
+    names = [name for name in disk.list(directory) if NAME.fullmatch(name)]
     chain: list[Segment] = []
     torn: list[str] = []
     for name in reversed(names):
-        path = f"{folder}/{name}"
+        path = f"{directory}/{name}"
         segment = parse_header(path, _first_line(disk, path))
         if segment is not None and segment.name != name:
             segment = None
@@ -180,13 +182,13 @@ def _size(disk: Disk, path: str) -> int:
         file.close()
 
 
-def _start_segment(segments: list[Segment], base: Position, folder: str) -> int:
+def _start_segment(segments: list[Segment], base: Position, directory: str) -> int:
     """Return the list position of the segment that holds the entry after `base`."""
-    for place in range(len(segments) - 1, -1, -1):
-        if segments[place].before.index <= base.index:
-            return place
+    for position in range(len(segments) - 1, -1, -1):
+        if segments[position].before.index <= base.index:
+            return position
     raise StorageDamagedError(
-        f"{folder}/{segments[0].name}",
+        f"{directory}/{segments[0].name}",
         1,
         f"the journal begins after entry {segments[0].before.index}, "
         f"the data files end at entry {base.index}",
@@ -195,7 +197,7 @@ def _start_segment(segments: list[Segment], base: Position, folder: str) -> int:
 
 async def _scan(
     disk: Disk,
-    folder: str,
+    directory: str,
     segments: list[Segment],
     start: int,
     scan: Scan,
@@ -203,51 +205,53 @@ async def _scan(
     torn: list[str],
 ) -> tuple[str, int, str] | None:
     """Verify the segments from `start` onward. Truncate a torn tail, or raise on corruption."""
-    for place in range(start, len(segments)):
-        segment = segments[place]
-        path = f"{folder}/{segment.name}"
+    for position in range(start, len(segments)):
+        segment = segments[position]
+        path = f"{directory}/{segment.name}"
         if scan.end != segment.before:
             raise StorageDamagedError(path, 1, f"the log ends at entry {scan.end.index} before it")
         data: bytes = await disk.submit(THREAD, lambda path=path: disk.read(path))  # type: ignore[misc]
         scan.segment(path, segment, data)
         await asyncio.sleep(0)
         if scan.bad is not None:
-            later = [disk.read(f"{folder}/{other.name}") for other in segments[place + 1 :]]
-            later += [disk.read(f"{folder}/{name}") for name in torn]
-            refuse_or_cut(scan, [data[scan.bad[2] :], *later], base.index)
-            for other in segments[place + 1 :]:
-                disk.remove(f"{folder}/{other.name}")
-            del segments[place + 1 :]
+            later = [disk.read(f"{directory}/{other.name}") for other in segments[position + 1 :]]
+            later += [disk.read(f"{directory}/{name}") for name in torn]
+            check_torn_tail(scan, [data[scan.bad[2] :], *later], base.index)
+            for other in segments[position + 1 :]:
+                disk.remove(f"{directory}/{other.name}")
+            del segments[position + 1 :]
             break
     if torn:
-        _remove_torn(disk, folder, torn, scan.end, base)
+        _remove_torn(disk, directory, torn, scan.end, base)
     if scan.bad is None:
-        return (f"{folder}/{torn[0]}", 1, "the header line is incomplete") if torn else None
+        return (f"{directory}/{torn[0]}", 1, "the header line is incomplete") if torn else None
     path, number, _, reason = scan.bad
     return path, number, reason
 
 
-def _remove_torn(disk: Disk, folder: str, torn: list[str], end: Position, base: Position) -> None:
+def _remove_torn(
+    disk: Disk, directory: str, torn: list[str], end: Position, base: Position
+) -> None:
     """Remove a last file whose header is torn. Raises if it held durable entries."""
     for name in torn:
-        path = f"{folder}/{name}"
+        path = f"{directory}/{name}"
         probe = Scan(end, base.index, bad=(path, 1, 0, "the header line is damaged"))
-        refuse_or_cut(probe, [disk.read(path)], base.index)
+        check_torn_tail(probe, [disk.read(path)], base.index)
         disk.remove(path)
 
 
-def _check_base(scan: Scan, segment: Segment, folder: str, base: Position) -> None:
+def _check_base(scan: Scan, segment: Segment, directory: str, base: Position) -> None:
     """Raise if the log ends before the checkpoint's position."""
     if scan.end.index < base.index:
         raise StorageDamagedError(
-            f"{folder}/{segment.name}",
+            f"{directory}/{segment.name}",
             0,
             f"the log ends at entry {scan.end.index}, the data files at entry {base.index}",
         )
 
 
 def recovered_terms(
-    opened: Opened, known: list[tuple[int, int]]
+    opened: RecoveredJournal, known: list[tuple[int, int]]
 ) -> tuple[tuple[int, int], list[tuple[int, int]]]:
     """Return the (index, term) before the log, and the (first index, term) of each term in it.
 
@@ -270,10 +274,10 @@ def recovered_terms(
     return (before.index, before.term), runs
 
 
-def report(world: World, opened: Opened, catalog: Catalog, started: float) -> None:
+def report(world: World, opened: RecoveredJournal, catalog: Catalog, started: float) -> None:
     """Write the outcome of recovery to the server log."""
     log = world.log.bind(component="RECOVERY")
-    if opened.cut is not None and opened.cut[2] != ONLY_BLANKS:
+    if opened.cut is not None and opened.cut[2] != ONLY_PADDING:
         path, line, reason = opened.cut
         log.warning(
             7100001, "Cut the journal at an incomplete write", file=path, line=line, reason=reason

@@ -27,9 +27,11 @@ class SegmentReader:
         block_bytes: The size of each read.
     """
 
-    def __init__(self, disk: Disk, folder: str, segments: list[Segment], block_bytes: int) -> None:
+    def __init__(
+        self, disk: Disk, directory: str, segments: list[Segment], block_bytes: int
+    ) -> None:
         self._disk = disk
-        self._folder = folder
+        self._directory = directory
         self._segments = segments
         self._block_bytes = block_bytes
 
@@ -53,7 +55,7 @@ class SegmentReader:
             upto = min(end, after + _VERIFY_ENTRIES)
             segment = self._segment_of(after + 1)
             lines = await self._read_segment(segment, after, upto, _VERIFY_BLOCK_BYTES)
-            path = f"{self._folder}/{segment.name}"
+            path = f"{self._directory}/{segment.name}"
             if not lines:
                 raise StorageDamagedError(path, 0, f"entry {after + 1} is missing")
             for number, line in enumerate(lines):
@@ -75,7 +77,7 @@ class SegmentReader:
     async def _read_segment(
         self, segment: Segment, after: int, up_to: int, block_bytes: int = 0
     ) -> list[bytes]:
-        path = f"{self._folder}/{segment.name}"
+        path = f"{self._directory}/{segment.name}"
         offset = segment.offset_before(after + 1)
         rest = b""
         lines: list[bytes] = []

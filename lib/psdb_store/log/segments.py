@@ -33,7 +33,7 @@ FORMAT: Final = 3
 WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
-ONLY_BLANKS: Final = "the file ends in blanks"
+ONLY_PADDING: Final = "the file ends in blanks"
 
 _ENTRY: Final = b'"index":'
 _LOCAL: Final = b'"local":'
@@ -115,7 +115,7 @@ def header_line(segment: Segment) -> bytes:
     return seal(orjson.dumps(header)[1:])
 
 
-def local_line(durable: int, commit: int) -> bytes:
+def marker_line(durable: int, commit: int) -> bytes:
     """Return a marker line, which records the durable and commit indexes."""
     return seal(b'"local":{"durable":%d,"commit":%d}}' % (durable, commit))
 
@@ -225,7 +225,7 @@ class Scan:
             offset += len(line) + 1
         segment.size = offset
         if lines[complete]:
-            reason = "the last line is incomplete" if lines[complete].strip(b" ") else ONLY_BLANKS
+            reason = "the last line is incomplete" if lines[complete].strip(b" ") else ONLY_PADDING
             self.bad = (path, complete + 1, offset, reason)
 
     def _line(self, line: bytes, segment: Segment, offset: int) -> str:
@@ -247,7 +247,7 @@ class Scan:
         return ""
 
 
-def refuse_or_cut(scan: Scan, rest: list[bytes], known_durable: int) -> None:
+def check_torn_tail(scan: Scan, rest: list[bytes], known_durable: int) -> None:
     """Raise StorageDamagedError if the bad line is in the durable part of the log.
 
     Args:

@@ -6,13 +6,13 @@ from itertools import repeat
 
 from psdb_base import order
 from psdb_base.values import MISSING, Document
-from psdb_store.indexes.maintenance import enter_all
+from psdb_store.indexes.maintenance import index_batch
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied
 from psdb_store.records.record import Record
 
 
-def takes_batch(c: Collection) -> bool:
+def supports_batch_insert(c: Collection) -> bool:
     """Return whether `insert_batch` checks every constraint that this collection has."""
     return (
         not c.options
@@ -32,7 +32,7 @@ def insert_batch(
     ids = dict(zip(order.keys([doc.get("_id", MISSING) for doc in docs]), rids, strict=True))
     if len(ids) < len(rids) or not c.ids.keys().isdisjoint(ids):
         return None
-    if not enter_all(c.secondary, rids, docs):
+    if not index_batch(c.secondary, rids, docs):
         return None
     records = list(map(Record, rids, raws, repeat(at)))
     c.extend(ids, records, lines, sum(map(len, raws)))

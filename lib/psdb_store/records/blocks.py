@@ -27,7 +27,7 @@ _CHANGES_MAX: Final = 1 << BLOCK_BITS
 """Updates after which a block is rebuilt, since each can grow it and widen its column types."""
 _RID: Final = attrgetter("rid")
 _COLUMN_BYTES: Final = 500
-_PLACE_BYTES: Final = 16
+_SLOT_BYTES: Final = 16
 _VALUE_BYTES: Final = {
     DatetimeMS: 80,
     Int64: 128,
@@ -46,7 +46,7 @@ class Block:
     """The latest versions of the records in one range of record ids.
 
     Attributes:
-        columns: Field values by path. Valid only after `catch_up` has returned True.
+        columns: Field values by path. Valid only after `refresh` has returned True.
         size_bytes: Estimated memory use.
     """
 
@@ -55,7 +55,7 @@ class Block:
     def __init__(self, records: list[Record]) -> None:
         self.records = records
         self.columns: Columns = {}
-        self.size_bytes = _PLACE_BYTES * len(records)
+        self.size_bytes = _SLOT_BYTES * len(records)
         self._changed: list[int] = []
         self._changes = 0
 
@@ -67,32 +67,34 @@ class Block:
 
     def add_columns(self, documents: list[Document], paths: frozenset[str]) -> None:
         """Build the columns that are missing for `paths`."""
-        fresh = columns_of(documents, paths.difference(self.columns))
-        self.size_bytes += sum([_bytes_of(column, self.records) for column in fresh.values()])
-        self.columns |= fresh
+        added = columns_of(documents, paths.difference(self.columns))
+        self.size_bytes += sum([_bytes_of(column, self.records) for column in added.values()])
+        self.columns |= added
 
     def replace(self, record: Record) -> bool:
         """Store a new version of a record; return False if the block should be discarded."""
-        place = bisect_left(self.records, record.rid, key=_RID)
-        self.records[place] = record
-        self._changed.append(place)
+        position = bisect_left(self.records, record.rid, key=_RID)
+        self.records[position] = record
+        self._changed.append(position)
         self._changes += 1
         return self._changes < _CHANGES_MAX
 
-    def catch_up(self) -> bool:
+    def refresh(self) -> bool:
         """Refresh the columns of updated records; return False if they must be rebuilt."""
         if not self._changed:
             return True
         places, self._changed = sorted(set(self._changed)), []
-        records = [self.records[place] for place in places]
+        records = [self.records[position] for position in places]
         newer = columns_of([record.peek() for record in records], self.columns)
-        self.size_bytes += sum([_bytes_of(one, records) - _COLUMN_BYTES for one in newer.values()])
-        return all(self.columns[path].patch(places, one) for path, one in newer.items())
+        self.size_bytes += sum(
+            [_bytes_of(column, records) - _COLUMN_BYTES for column in newer.values()]
+        )
+        return all(self.columns[path].patch(places, column) for path, column in newer.items())
 
 
 def _bytes_of(column: Column, records: list[Record]) -> int:
     if not column.kinds <= _VALUE_BYTES.keys():
         return _COLUMN_BYTES + DECODED_FACTOR * sum([len(record.raw) for record in records])
     texts = [value for value in column.values if type(value) is str] if str in column.kinds else ()
-    each = _PLACE_BYTES + max(map(_VALUE_BYTES.__getitem__, column.kinds), default=0)
-    return _COLUMN_BYTES + each * len(column.values) + sum(map(len, texts))
+    value_bytes = _SLOT_BYTES + max(map(_VALUE_BYTES.__getitem__, column.kinds), default=0)
+    return _COLUMN_BYTES + value_bytes * len(column.values) + sum(map(len, texts))

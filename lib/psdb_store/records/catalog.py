@@ -33,7 +33,7 @@ from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import HOT
+from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
 
 ID_INDEX_SPEC: Final[Document] = {"v": 2, "key": {"_id": 1}, "name": "_id_"}
@@ -46,7 +46,8 @@ class Catalog:
         by_name: Collections by database name, then by collection name.
         by_uuid: Collections by the 16 bytes of their UUID.
         discarded: Data files of dropped collections, to be removed after the next checkpoint.
-        on_name_left: Called with the old namespace of a collection that is dropped or renamed.
+        on_namespace_removed: Called with the old namespace of a collection that is dropped or
+            renamed.
     """
 
     def __init__(self, sessions: SessionTable) -> None:
@@ -54,7 +55,7 @@ class Catalog:
         self.by_name: dict[str, dict[str, Collection]] = {}
         self.by_uuid: dict[bytes, Collection] = {}
         self.discarded: list[DataFile] = []
-        self.on_name_left: Callable[[str], None] = lambda _: None
+        self.on_namespace_removed: Callable[[str], None] = lambda _: None
 
     def all(self) -> list[Collection]:
         """Return all persistent collections and views."""
@@ -64,13 +65,13 @@ class Catalog:
         self.by_name.setdefault(c.db, {})[c.name] = c
         self.by_uuid[bytes(c.uuid)] = c
 
-    def _take_out(self, c: Collection) -> None:
+    def _remove(self, c: Collection) -> None:
         of_db = self.by_name[c.db]
         del of_db[c.name]
         if not of_db:
             del self.by_name[c.db]
         del self.by_uuid[bytes(c.uuid)]
-        self.on_name_left(c.ns)
+        self.on_namespace_removed(c.ns)
 
     # -- applying --------------------------------------------------------------------------------
 
@@ -93,17 +94,17 @@ class Catalog:
 
     def _drop(self, _ns: str, uuid: bytes, _change: Document, _wall_ms: int) -> None:
         c = self.by_uuid[uuid]
-        self._take_out(c)
+        self._remove(c)
         c.dropped = True
         c.dirty.clear()
-        HOT.give_way(c.count)
+        DOCUMENT_CACHE.clear_if_stale(c.count)
         if c.data is not None:
-            c.data.home.drop()
+            c.data.cached_file.drop()
             self.discarded.append(c.data)
 
     def _rename(self, _ns: str, uuid: bytes, change: Document, _wall_ms: int) -> None:
         c = self.by_uuid[uuid]
-        self._take_out(c)
+        self._remove(c)
         db, _, name = change["to"].partition(".")
         c.rename(db, name, bytes(change.get("uuid", uuid)))
         self.add(c)
@@ -111,7 +112,7 @@ class Catalog:
     def _modify(self, _ns: str, uuid: bytes, change: Document, _wall_ms: int) -> None:
         c = self.by_uuid[uuid]
         if "index" in change:
-            c.indexes[change["index"]].describe(change["spec"])
+            c.indexes[change["index"]].update_spec(change["spec"])
         else:
             c.options = change["options"]
 

@@ -22,9 +22,9 @@ from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.blocks import BLOCK_BITS, Block
-from psdb_store.records.excerpts import Excerpts
+from psdb_store.records.excerpts import ScanCache
 from psdb_store.records.lazy_record_map import LazyRecordMap
-from psdb_store.records.record import HOT, Record, documents_of
+from psdb_store.records.record import DOCUMENT_CACHE, Record, documents_of
 
 if TYPE_CHECKING:
     from psdb_store.transactions.write_intents import WriteIntents
@@ -83,7 +83,7 @@ class Collection:
         self.claims: WriteIntents | None = None
         self.count = 0
         self.data_size_bytes = 0
-        self.excerpts: Excerpts | None = None
+        self.excerpts: ScanCache | None = None
         self.rewrite = False
         self.scans = 0
         self.next_rid = 1
@@ -126,7 +126,7 @@ class Collection:
         return "viewOn" in self.options
 
     @property
-    def keeps_images(self) -> bool:
+    def keeps_pre_images(self) -> bool:
         """Whether the log records the pre-image of each update and delete."""
         return "changeStreamPreAndPostImages" in self.options
 
@@ -170,8 +170,8 @@ class Collection:
         position.
         """
         records = self.records
-        if type(records) is LazyRecordMap and records.is_whole:
-            records = self.records = records.made
+        if type(records) is LazyRecordMap and records.is_complete:
+            records = self.records = records.loaded
         found: list[Record] = []
         from_start = after is None and not reverse
         if from_start:
@@ -204,39 +204,39 @@ class Collection:
     def warm(self, records: list[Record]) -> None:
         """Read the evicted ones among these records back from disk, in one batch."""
         data = self.data
-        if data is not None and data.home.cold:
-            data.home.read_back_all(records)
+        if data is not None and data.cached_file.evicted_count:
+            data.cached_file.read_back_all(records)
 
     def decoded(self, records: list[Record], paths: frozenset[str] | None) -> list[Document]:
         """Return documents that contain at least `paths`. None or a "" path means all fields."""
-        if self.data_size_bytes <= HOT.bytes_max or paths is None or "" in paths:
+        if self.data_size_bytes <= DOCUMENT_CACHE.bytes_max or paths is None or "" in paths:
             return documents_of(records)
         if self.excerpts is None:
-            self.excerpts = Excerpts()
-        return self.excerpts.of(records, paths)
+            self.excerpts = ScanCache()
+        return self.excerpts.documents(records, paths)
 
     def block_after(self, after: int, paths: frozenset[str]) -> tuple[Block, int] | None:
         """Return the block that holds the next record, with columns for `paths`, and its last id.
 
         Returns None at the end of the collection.
         """
-        numbers = self._order
-        start = bisect_right(numbers, after)
-        if start == len(numbers):
+        all_rids = self._order
+        start = bisect_right(all_rids, after)
+        if start == len(all_rids):
             return None
-        number = numbers[start] >> BLOCK_BITS
-        excerpts = self.excerpts = self.excerpts or Excerpts()
+        number = all_rids[start] >> BLOCK_BITS
+        excerpts = self.excerpts = self.excerpts or ScanCache()
         block = excerpts.block(number)
         first, end = number << BLOCK_BITS, number + 1 << BLOCK_BITS
         if block is None:
-            rids = numbers[bisect_left(numbers, first) : bisect_left(numbers, end)]
+            rids = all_rids[bisect_left(all_rids, first) : bisect_left(all_rids, end)]
             block = Block(list(filter(None, map(self.records.get, rids))))
         if not block.columns.keys() >= paths:
-            records, is_small = block.records, self.data_size_bytes <= HOT.bytes_max
+            records, is_small = block.records, self.data_size_bytes <= DOCUMENT_CACHE.bytes_max
             self.warm(records)
-            documents = documents_of(records) if is_small else [one.peek() for one in records]
+            documents = documents_of(records) if is_small else [record.peek() for record in records]
             excerpts.fill(number, block, documents, paths)
-        return block, min(end - 1, numbers[-1])
+        return block, min(end - 1, all_rids[-1])
 
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""
@@ -249,17 +249,17 @@ class Collection:
         self, after: int | None, size: int, *, reverse: bool = False
     ) -> Iterator[array[int]]:
         """Yield batches of record ids in natural order, including ids of deleted records."""
-        numbers = self._order
+        all_rids = self._order
         if reverse:
-            end = len(numbers) if after is None else bisect_left(numbers, after)
+            end = len(all_rids) if after is None else bisect_left(all_rids, after)
             while end > 0:
                 start = max(0, end - size)
-                yield numbers[start:end][::-1]
+                yield all_rids[start:end][::-1]
                 end = start
         else:
-            start = 0 if after is None else bisect_right(numbers, after)
-            while start < len(numbers):
-                yield numbers[start : start + size]
+            start = 0 if after is None else bisect_right(all_rids, after)
+            while start < len(all_rids):
+                yield all_rids[start : start + size]
                 start += size
 
     # -- changing records ------------------------------------------------------------------------
@@ -267,13 +267,13 @@ class Collection:
     def put(self, record: Record, id_key: bytes, unsaved: Record | bytes | None) -> None:
         """Add a new record. `unsaved` is its JSON if available, otherwise the record itself."""
         rid = record.rid
-        numbers = self._order
-        if not numbers or rid > numbers[-1]:
-            numbers.append(rid)
+        all_rids = self._order
+        if not all_rids or rid > all_rids[-1]:
+            all_rids.append(rid)
         else:
-            place = bisect_left(numbers, rid)
-            if numbers[place] != rid:
-                numbers.insert(place, rid)
+            position = bisect_left(all_rids, rid)
+            if all_rids[position] != rid:
+                all_rids.insert(position, rid)
         if rid >= self.next_rid:
             self.next_rid = rid + 1
         if rid < self._first_rid:
@@ -294,7 +294,7 @@ class Collection:
         self.dirty.update(zip(rids, lines, strict=True))
         self.ids.update(ids)
         if self.excerpts is not None:
-            self.excerpts.written(self.next_rid)  # later blocks are still empty
+            self.excerpts.invalidate(self.next_rid)  # later blocks are still empty
         index = self.id_index
         if index is not None and index.is_built:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
@@ -305,8 +305,8 @@ class Collection:
 
     def replace(self, record: Record, old: Record) -> None:
         """Replace the latest version of a record."""
-        if old.home is not None:
-            old.home.let_go(old)
+        if old.cached_file is not None:
+            old.cached_file.detach(old)
         self.records[record.rid] = record
         if self.excerpts is not None:
             self.excerpts.replaced(record)
@@ -315,8 +315,8 @@ class Collection:
 
     def take_out(self, record: Record, id_key: bytes, at: int) -> None:
         """Delete a record. Its last version remains as a tombstone until `forget_tombstone`."""
-        if record.home is not None:
-            record.home.let_go(record)
+        if record.cached_file is not None:
+            record.cached_file.detach(record)
         rid = record.rid
         del self.records[rid]
         self._unlink(id_key, rid)
@@ -328,7 +328,7 @@ class Collection:
     def _link(self, id_key: bytes, rid: int) -> None:
         self.ids[id_key] = rid
         if self.excerpts is not None:
-            self.excerpts.written(rid)
+            self.excerpts.invalidate(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.add((id_key,), rid)
@@ -336,7 +336,7 @@ class Collection:
     def _unlink(self, id_key: bytes, rid: int) -> None:
         del self.ids[id_key]
         if self.excerpts is not None:
-            self.excerpts.written(rid)
+            self.excerpts.invalidate(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.discard((id_key,), rid)
@@ -346,16 +346,16 @@ class Collection:
         if self.tombstones.pop(rid, None) is not None:
             self._stale += 1
             if self._stale > _ORDER_SLACK and self._stale * 2 > len(self._order):
-                self.tidy_order()
+                self.compact_order()
 
-    def tidy_order(self) -> None:
+    def compact_order(self) -> None:
         """Remove the ids of purged records from the natural order, and release their memory."""
         records, tombstones = self.records, self.tombstones
         self._order = array("q", [n for n in self._order if n in records or n in tombstones])
         for table in (records, self.ids, tombstones):
             if type(table) is dict:
                 _shrink(table)
-        HOT.give_way(self._stale)
+        DOCUMENT_CACHE.clear_if_stale(self._stale)
         self._stale = 0
 
     def undo_put(self, record: Record, id_key: bytes) -> None:
@@ -363,9 +363,9 @@ class Collection:
         rid = record.rid
         del self.records[rid]
         self._unlink(id_key, rid)
-        numbers = self._order
-        if numbers and numbers[-1] == rid:
-            numbers.pop()
+        all_rids = self._order
+        if all_rids and all_rids[-1] == rid:
+            all_rids.pop()
         else:
             self._stale += 1
         self.dirty[rid] = None

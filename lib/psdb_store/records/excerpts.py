@@ -21,18 +21,18 @@ from psdb_store.records.blocks import BLOCK_BITS, DECODED_FACTOR, Block
 from psdb_store.records.record import Record
 
 _EXCERPT_BYTES: Final = 200
-_FORGOTTEN_AT_ONCE: Final = 10_000
+_EVICTION_BATCH: Final = 10_000
 
 
-class Excerpts:
+class ScanCache:
     """The cache of one collection. All cached documents are projected to the same fields."""
 
     bytes_max: ClassVar[int] = 0
-    _all: ClassVar[WeakSet[Excerpts]] = WeakSet()
+    _all: ClassVar[WeakSet[ScanCache]] = WeakSet()
 
     def __init__(self) -> None:
         self._names: frozenset[str] = frozenset()
-        self._kept: dict[Record, Document] = {}
+        self._documents: dict[Record, Document] = {}
         self._bytes = 0
         self._blocks: dict[int, Block] = {}
         self._block_bytes = 0
@@ -40,30 +40,30 @@ class Excerpts:
         self._used = True
         self._all.add(self)
 
-    def of(self, records: list[Record], paths: Iterable[str]) -> list[Document]:
+    def documents(self, records: list[Record], paths: Iterable[str]) -> list[Document]:
         """Return, for each record, a document that contains at least these paths."""
         self._used = True
         names = self._names.union([path.partition(".")[0] for path in paths])
         if names != self._names:
-            self._names, self._kept, self._bytes = names, {}, 0
-        kept = self._kept
+            self._names, self._documents, self._bytes = names, {}, 0
+        kept = self._documents
         try:
             return list(map(kept.__getitem__, records))
         except KeyError:
             missing = [record for record in records if record not in kept]
         if self._is_full():
             return [kept.get(record) or record.peek() for record in records]
-        shared = {name: name for name in names}  # intern names: the decoder copies each
+        interned = {name: name for name in names}  # intern names: the decoder copies each
         for record in missing:
             kept[record] = {
-                shared[name]: value for name, value in record.peek().items() if name in shared
+                interned[name]: value for name, value in record.peek().items() if name in interned
             }
-        each = _EXCERPT_BYTES + DECODED_FACTOR * len(encode(kept[missing[0]]))
-        self._bytes += each * len(missing) + sum([len(record.raw) for record in missing])
+        entry_bytes = _EXCERPT_BYTES + DECODED_FACTOR * len(encode(kept[missing[0]]))
+        self._bytes += entry_bytes * len(missing) + sum([len(record.raw) for record in missing])
         return list(map(kept.__getitem__, records))
 
     def _is_full(self) -> bool:
-        kept = sum(one._bytes + one._block_bytes for one in self._all)  # noqa: SLF001
+        kept = sum(cache._bytes + cache._block_bytes for cache in self._all)  # noqa: SLF001
         return kept >= self.bytes_max
 
     def block(self, number: int) -> Block | None:
@@ -72,14 +72,14 @@ class Excerpts:
         found = self._blocks.get(number)
         if found is None:
             return None
-        before, is_of_use = found.size_bytes, False
+        before, is_valid = found.size_bytes, False
         try:
-            is_of_use = found.catch_up()
+            is_valid = found.refresh()
         finally:
             self._block_bytes += found.size_bytes - before
-            if not is_of_use:
-                self.written(number << BLOCK_BITS)
-        return found if is_of_use else None
+            if not is_valid:
+                self.invalidate(number << BLOCK_BITS)
+        return found if is_valid else None
 
     def fill(
         self, number: int, block: Block, documents: list[Document], paths: frozenset[str]
@@ -88,7 +88,7 @@ class Excerpts:
         if not paths <= self._paths and self._is_full():  # evict earlier filters' columns
             self._blocks, self._block_bytes, self._paths = {}, 0, frozenset()
         self._paths |= paths
-        self.written(number << BLOCK_BITS)
+        self.invalidate(number << BLOCK_BITS)
         block.add_columns(documents, paths)
         if not self._is_full():
             self._blocks[number] = block
@@ -98,9 +98,9 @@ class Excerpts:
         """Store a record's new version in its block."""
         block = self._blocks.get(record.rid >> BLOCK_BITS)
         if block is not None and not block.replace(record):
-            self.written(record.rid)
+            self.invalidate(record.rid)
 
-    def written(self, rid: int) -> None:
+    def invalidate(self, rid: int) -> None:
         """Invalidate the block of a record that was inserted or deleted."""
         block = self._blocks.pop(rid >> BLOCK_BITS, None)
         if block is not None:
@@ -109,12 +109,12 @@ class Excerpts:
     async def tidy(self, documents: int) -> None:
         """Clear the cache if it was unused since the last call or mostly holds old versions."""
         used, self._used = self._used, False
-        if used and len(self._kept) <= 2 * documents:
+        if used and len(self._documents) <= 2 * documents:
             return
-        kept = self._kept
-        self._names, self._kept, self._bytes = frozenset(), {}, 0
+        kept = self._documents
+        self._names, self._documents, self._bytes = frozenset(), {}, 0
         self._blocks, self._block_bytes, self._paths = {}, 0, frozenset()
-        while len(kept) > _FORGOTTEN_AT_ONCE:
-            for _ in range(_FORGOTTEN_AT_ONCE):
+        while len(kept) > _EVICTION_BATCH:
+            for _ in range(_EVICTION_BATCH):
                 kept.popitem()
             await asyncio.sleep(0)

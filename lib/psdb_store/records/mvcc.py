@@ -5,7 +5,7 @@ step-down undoes in reverse order. A version superseded by an update or delete i
 entry is committed, no view reads at an earlier time, and it has left the history window.
 
 Versions and views are identified by cluster time, so a timestamp means the same moment on every
-shard. The tail, the superseded versions and `Past` are kept in log order.
+shard. The tail, the superseded versions and `PastEntries` are kept in log order.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
-from psdb_store.records.past_entries import Past, version_keys
+from psdb_store.records.past_entries import PastEntries, version_keys
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
@@ -96,7 +96,7 @@ class MvccStore:
         self._superseded: deque[Superseded] = deque()
         self._kept_bytes = 0
         self.commit_index = 0
-        self.past = Past(self)
+        self.past = PastEntries(self)
 
     def begin(self, index: int, time: Timestamp, wall_ms: int) -> None:
         """Initialize from a checkpoint, which has no earlier history."""
@@ -138,7 +138,7 @@ class MvccStore:
         elif not self._views:
             self.horizon = self.committed_at
 
-    def pass_through(
+    def commit_direct(
         self, index: int, at: int, wall_ms: int, line: bytes, applied: list[Applied]
     ) -> None:
         """Account for an entry that was committed as it was appended. The tail must be empty."""
@@ -154,7 +154,7 @@ class MvccStore:
     def _supersede(self, index: int, applied: list[Applied]) -> None:
         """Retain or discard the versions that the last committed entry superseded."""
         if not (self._views or self.history_ms):
-            forget_superseded(applied)
+            purge_superseded(applied)
             return
         at, wall = self.committed_at, self.committed_wall
         for c, new, old in applied:
@@ -190,10 +190,10 @@ class MvccStore:
     @property
     def pause_seconds(self) -> float:
         """How long to throttle a write because retained history far exceeds `history_bytes`."""
-        room = _CROWDED * self.history_bytes
-        if not self.history_ms or self._kept_bytes <= room:
+        limit = _THROTTLE_FACTOR * self.history_bytes
+        if not self.history_ms or self._kept_bytes <= limit:
             return 0.0
-        return min(_PAUSE_SECONDS_MAX, self._kept_bytes / (room + 1) - 1)
+        return min(_PAUSE_SECONDS_MAX, self._kept_bytes / (limit + 1) - 1)
 
     def collect(self, now_ms: int = 0) -> None:
         """Discard the superseded versions that no view needs and that left the history window.
@@ -203,13 +203,13 @@ class MvccStore:
         """
         limit = min([self.committed_at, *(view.at for view in self._views.values())])
         latest_ms = max(self.committed_wall, now_ms)
-        young_ms, held_ms = latest_ms - self.history_ms, latest_ms - self.held_ms
+        window_start_ms, held_ms = latest_ms - self.history_ms, latest_ms - self.held_ms
         superseded = self._superseded
         while superseded and superseded[0][1] <= limit:
             index, at, wall, c, new, old = superseded[0]
             if (
                 self.history_ms
-                and wall > young_ms
+                and wall > window_start_ms
                 and (wall > held_ms or self._kept_bytes <= self.history_bytes)
             ):
                 return
@@ -242,7 +242,7 @@ class MvccStore:
         return undone
 
 
-def forget_superseded(applied: list[Applied]) -> None:
+def purge_superseded(applied: list[Applied]) -> None:
     """Discard the versions that these effects superseded. No reader may need them."""
     for c, new, old in applied:
         if new is not None:
@@ -268,6 +268,6 @@ def undo_effects(applied: list[Applied]) -> None:
                 index.add(version_keys(index, old), old.rid)
 
 
-_CROWDED: Final = 4
+_THROTTLE_FACTOR: Final = 4
 """Writes are throttled once history exceeds this multiple of `history_bytes`."""
 _PAUSE_SECONDS_MAX: Final = 1.0

@@ -19,10 +19,10 @@ from psdb_store.records.record import Record
 if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore, TailEntry
 
-_NONE: Final = SortedList()
+_EMPTY: Final = SortedList()
 
 
-class Past:
+class PastEntries:
     """For each index in use, the entries that old versions have and their successors lack.
 
     Entries from committed history are reference-counted and updated incrementally on each use.
@@ -33,7 +33,9 @@ class Past:
     def __init__(self, versions: MvccStore) -> None:
         self._versions = versions
         self._kept: dict[int, tuple[Index, Collection, Any, list[int]]] = {}
-        self._of_tail: tuple[tuple[TailEntry, TailEntry, int], dict[int, list[bytes]]] | None = None
+        self._tail_cache: tuple[tuple[TailEntry, TailEntry, int], dict[int, list[bytes]]] | None = (
+            None
+        )
 
     def entries(self, c: Collection, index: Index) -> Any:
         """Return the old entries of an index as a sorted collection, possibly empty."""
@@ -44,17 +46,17 @@ class Past:
 
     def _committed(self, c: Collection, index: Index) -> Any:
         if not self._versions.superseded:
-            return _NONE
+            return _EMPTY
         if id(index) not in self._kept:
             self._kept[id(index)] = index, c, SortedDict(), [-1]
         _, _, tree, upto = self._kept[id(index)]
         newest = upto[0]
-        for log_index, _, _, where, new, old in reversed(self._versions.superseded):
+        for log_index, _, _, collection, new, old in reversed(self._versions.superseded):
             if log_index <= upto[0]:
                 break
             newest = max(newest, log_index)
-            if where is c:
-                for entry in _lost(index, new, old):
+            if collection is c:
+                for entry in _removed_entries(index, new, old):
                     tree[entry] = tree.get(entry, 0) + 1
         upto[0] = newest
         return tree
@@ -63,28 +65,28 @@ class Past:
         """Return the old entries from the uncommitted tail, cached until the tail changes."""
         tail = self._versions.tail
         if not tail:
-            self._of_tail = None
+            self._tail_cache = None
             return []
-        same = self._of_tail is not None and all(
-            a is b for a, b in zip(self._of_tail[0], (tail[0], tail[-1], len(tail)), strict=True)
+        same = self._tail_cache is not None and all(
+            a is b for a, b in zip(self._tail_cache[0], (tail[0], tail[-1], len(tail)), strict=True)
         )
-        if self._of_tail is None or not same:
-            self._of_tail = (tail[0], tail[-1], len(tail)), {}
-        known = self._of_tail[1]
+        if self._tail_cache is None or not same:
+            self._tail_cache = (tail[0], tail[-1], len(tail)), {}
+        known = self._tail_cache[1]
         if id(index) not in known:
             known[id(index)] = [
                 entry
                 for _, new, old in self._versions.tail_of(c)
                 if old is not None
-                for entry in _lost(index, new, old)
+                for entry in _removed_entries(index, new, old)
             ]
         return known[id(index)]
 
     def dropped(self, log_index: int, c: Collection, new: Record | None, old: Record) -> None:
         """Remove the entries of a version that is being discarded."""
-        for index, where, tree, upto in self._kept.values():
-            if where is c and log_index <= upto[0]:
-                for entry in _lost(index, new, old):
+        for index, collection, tree, upto in self._kept.values():
+            if collection is c and log_index <= upto[0]:
+                for entry in _removed_entries(index, new, old):
                     if tree[entry] > 1:
                         tree[entry] -= 1
                     else:
@@ -95,7 +97,7 @@ class Past:
         self._kept.clear()
 
 
-def _lost(index: Index, new: Record | None, old: Record) -> list[bytes]:
+def _removed_entries(index: Index, new: Record | None, old: Record) -> list[bytes]:
     """Return the entries of a version that its successor lacks."""
     tail = old.rid.to_bytes(8, "big")
     kept = dict.fromkeys(version_keys(index, new)) if new is not None else {}

@@ -20,13 +20,13 @@ class ReadView:
     """The state at one cluster time, readable until the view is closed.
 
     It supports reads by record id, by `_id`, in natural order and through any index. A writer that
-    depends on what it read must call `claim` first.
+    depends on what it read must call `latest_for_write` first.
 
     Attributes:
         at: The cluster time as an integer.
     """
 
-    _deleted: Deleted | None = None
+    _deleted: DeletedRecords | None = None
 
     def __init__(self, versions: MvccStore, at: int) -> None:
         self.at = at
@@ -55,7 +55,7 @@ class ReadView:
             if len(found) >= limit:
                 found = found[:limit]
                 break
-        c.warm([record for record in found if record.home is not None])
+        c.warm([record for record in found if record.cached_file is not None])
         return found
 
     def by_id(self, c: Collection, id_key: bytes) -> Record | None:
@@ -66,7 +66,7 @@ class ReadView:
             # Avoid the `_id_` index, whose tree may not be built.
             assert self._versions is not None, "the view is closed"
             if self._deleted is None:
-                self._deleted = Deleted()
+                self._deleted = DeletedRecords()
             rid = self._deleted.find(self._versions, self, c, id_key)
             record = None if rid is None else self.record_at(c, rid)
         return record
@@ -95,19 +95,19 @@ class ReadView:
         }  # fmt: skip
         old = self._versions.past.entries(c, index)
         while True:
-            now = index.scan(low, high, after=after, limit=limit, **bounds)
-            edge = now[-1] if len(now) == limit else None
-            pairs = dict.fromkeys(now)
+            current = index.scan(low, high, after=after, limit=limit, **bounds)
+            edge = current[-1] if len(current) == limit else None
+            pairs = dict.fromkeys(current)
             if old:
                 more = index.scan(low, high, after=after, limit=sys.maxsize, tree=old, **bounds)
                 pairs.update(dict.fromkeys(up_to(more, edge, reverse=reverse)))
-            latest = dict.fromkeys(now)
-            found = [pair for pair in pairs if self._sees(c, index, pair, latest)]
+            latest = dict.fromkeys(current)
+            found = [pair for pair in pairs if self._is_visible(c, index, pair, latest)]
             if found or edge is None:
                 return sorted(found, key=entry_of, reverse=reverse)
             after = edge
 
-    def _sees(
+    def _is_visible(
         self, c: Collection, index: Index, pair: tuple[bytes, int], latest: dict[Any, None]
     ) -> bool:
         """Return whether the visible version of a record has this key."""
@@ -119,7 +119,7 @@ class ReadView:
             return pair in latest
         return key in version_keys(index, record)
 
-    def claim(self, c: Collection, rid: int) -> Record:
+    def latest_for_write(self, c: Collection, rid: int) -> Record:
         """Return the latest version of a record that the caller is about to modify.
 
         Raises WriteConflict (112) if the record changed after the view's time.
@@ -146,7 +146,7 @@ class ReadView:
         self.close()
 
 
-class Deleted:
+class DeletedRecords:
     """The records deleted after a view's time, by `_id`. Updated on each lookup."""
 
     def __init__(self) -> None:
@@ -156,22 +156,22 @@ class Deleted:
     def find(self, versions: MvccStore, view: ReadView, c: Collection, id_key: bytes) -> int | None:
         """Return the id of the deleted record that had this `_id` key at the view's time."""
         newest = max(self._upto, versions.commit_index)
-        gone = (
-            (entry.index, entry.at, where, old)
+        uncommitted = (
+            (entry.index, entry.at, collection, old)
             for entry in reversed(versions.tail)
-            for where, new, old in entry.applied
+            for collection, new, old in entry.applied
             if new is None and old is not None
         )
-        settled = (
-            (index, at, where, old)
-            for index, at, _, where, new, old in reversed(versions.superseded)
+        committed = (
+            (index, at, collection, old)
+            for index, at, _, collection, new, old in reversed(versions.superseded)
             if new is None
         )
-        for index, at, where, old in chain(gone, settled):
+        for index, at, collection, old in chain(uncommitted, committed):
             if index <= self._upto or at <= view.at:
                 break
-            if view.record_at(where, old.rid) is not None:
-                self._known[id(where), where.id_key_of(old)] = old.rid
+            if view.record_at(collection, old.rid) is not None:
+                self._known[id(collection), collection.id_key_of(old)] = old.rid
         self._upto = newest  # uncommitted entries may be undone, so they are rescanned
         return self._known.get((id(c), id_key))
 

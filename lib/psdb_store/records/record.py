@@ -1,6 +1,6 @@
 """Records (one version of one document), and the bounded cache of decoded documents.
 
-An evicted record is the same object with its class changed to `ColdRecord` and its `raw` slot
+An evicted record is the same object with its class changed to `EvictedRecord` and its `raw` slot
 deleted. Accessing `raw` reads it back from the data file (see `record_cache`). Resident records
 therefore need no check for eviction.
 """
@@ -39,8 +39,8 @@ class Record(Struct, eq=False, gc=False):
         doc: The cached decoded document, None, or `NOT_PLAIN`. Use `document()`.
         at: Cluster time of the entry that created this version, as an integer.
         prev: The previous version, while a reader or a rollback may need it.
-        home: The data file that holds this version, if it is the latest one and is checkpointed.
-            Only then can it be evicted.
+        cached_file: The data file that holds this version, if it is the latest one and is
+            checkpointed. Only then can it be evicted.
     """
 
     rid: int
@@ -48,7 +48,7 @@ class Record(Struct, eq=False, gc=False):
     at: int
     prev: Record | None = None
     doc: Any = None
-    home: CachedFile | None = None
+    cached_file: CachedFile | None = None
     # Without this field a record would be in the same allocator size class as dictionaries and
     # lists. A few long-lived ones would then pin half of a dropped collection's memory.
     _padding: None = None
@@ -58,7 +58,7 @@ class Record(Struct, eq=False, gc=False):
         doc: Document | None = self.doc
         if doc is None:
             doc = self.doc = decode_plain(self.raw)
-            HOT.keep(self)
+            DOCUMENT_CACHE.add(self)
         elif doc is NOT_PLAIN:
             return decode(self.raw)
         return doc
@@ -76,7 +76,7 @@ class Record(Struct, eq=False, gc=False):
         return self.doc is not NOT_PLAIN
 
     @property
-    def holds_document(self) -> bool:
+    def is_decoded(self) -> bool:
         """Whether its decoded document is cached, which prevents eviction."""
         return type(self.doc) is dict
 
@@ -86,10 +86,10 @@ class Record(Struct, eq=False, gc=False):
 
 def documents_of(records: list[Record]) -> list[Document]:
     """Return the decoded documents, avoiding a method call for those already cached."""
-    return [doc if type(doc := one.doc) is dict else one.document() for one in records]
+    return [doc if type(doc := record.doc) is dict else record.document() for record in records]
 
 
-class ColdRecord(Record):
+class EvictedRecord(Record):
     """An evicted record. Accessing `raw` reads it back and turns it into a `Record`."""
 
     def __getattr__(self, name: str) -> Any:
@@ -97,23 +97,31 @@ class ColdRecord(Record):
 
         Raises StorageDamagedError, or MongoError if the file cannot be read.
         """
-        home = self.home
-        if name != "raw" or home is None:
+        cached_file = self.cached_file
+        if name != "raw" or cached_file is None:
             raise AttributeError(name)
-        return home.read_back(self)
+        return cached_file.read_back(self)
 
 
-def cold_records(rids: Iterable[int], at: int, home: CachedFile) -> list[Record]:
+def evicted_records(rids: Iterable[int], at: int, cached_file: CachedFile) -> list[Record]:
     """Create evicted records for lines that have not been read yet."""
     records: list[Record] = list(
-        map(ColdRecord, rids, repeat(b""), repeat(at), repeat(None), repeat(None), repeat(home))
+        map(
+            EvictedRecord,
+            rids,
+            repeat(b""),
+            repeat(at),
+            repeat(None),
+            repeat(None),
+            repeat(cached_file),
+        )
     )
     for record in records:
         del record.raw
     return records
 
 
-class HotDocuments:
+class DocumentCache:
     """A FIFO cache of decoded documents, bounded by their BSON size."""
 
     __slots__ = ("_bytes", "_records", "bytes_max")
@@ -123,11 +131,11 @@ class HotDocuments:
         self._bytes = 0
         self._records: deque[Record] = deque()
 
-    def limit(self, bytes_max: int) -> None:
+    def set_limit(self, bytes_max: int) -> None:
         """Set the size limit. It is enforced at the next insertion."""
         self.bytes_max = bytes_max
 
-    def keep(self, record: Record) -> None:
+    def add(self, record: Record) -> None:
         """Register a newly decoded record, and evict the oldest ones if the cache is full."""
         self._records.append(record)
         self._bytes += len(record.raw)
@@ -136,13 +144,13 @@ class HotDocuments:
             oldest.doc = None
             self._bytes -= len(oldest.raw)
 
-    def give_way(self, gone: int) -> None:
-        """Clear the cache if the `gone` records just removed could be a large part of it."""
-        if gone * 4 > len(self._records):
+    def clear_if_stale(self, removed: int) -> None:
+        """Clear the cache if the `removed` records just removed could be a large part of it."""
+        if removed * 4 > len(self._records):
             for record in self._records:
                 record.doc = None
             self._records.clear()
             self._bytes = 0
 
 
-HOT: Final = HotDocuments(CACHE_BYTES)
+DOCUMENT_CACHE: Final = DocumentCache(CACHE_BYTES)

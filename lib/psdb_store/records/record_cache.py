@@ -1,9 +1,9 @@
 """The record cache: evicts checkpointed records from memory and reads them back on demand.
 
-A record is evictable (`Record.home` is set) if it is the latest version and a completed checkpoint
-has saved it, so that the last line with its id in the data file is that version. Superseding a
-record first reads it back and clears `home`. Old versions, undo and uncheckpointed changes
-therefore never depend on a file.
+A record is evictable (`Record.cached_file` is set) if it is the latest version and a completed
+checkpoint has saved it, so that the last line with its id in the data file is that version.
+Superseding a record first reads it back and clears `cached_file`. Old versions, undo and
+uncheckpointed changes therefore never depend on a file.
 
 The cache is bounded in bytes. Eviction takes the oldest residents of the file with the most
 resident bytes, skipping records whose decoded document is cached. A scan of a large collection thus
@@ -23,8 +23,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_store.failures import StorageDamagedError
 from psdb_store.files.data_file import line_rid, parse_lines
 from psdb_store.files.document_json import read_document
-from psdb_store.log.lines import are_sound, is_sound
-from psdb_store.records.record import ColdRecord, Record
+from psdb_store.log.lines import have_valid_checksums, is_sound
+from psdb_store.records.record import EvictedRecord, Record
 from psdb_world.ports import Disk, DiskFile
 
 _PAGE_BITS: Final = 10
@@ -35,9 +35,9 @@ _GAP_BYTES: Final = 16 * 1024
 _PIECE_BYTES: Final = 1024 * 1024
 _OPEN_FILES: Final = 16
 _STALE_SLACK: Final = 1024
-_SHARE: Final = 64
-_ROOM_BYTES_MAX: Final = 1024 * 1024
-"""An eviction frees at least 1/`_SHARE` of the cache or this many bytes, whichever is less."""
+_EVICTION_DIVISOR: Final = 64
+_EVICTION_BYTES_MAX: Final = 1024 * 1024
+"""An eviction frees at least the smaller of this and `bytes_max // _EVICTION_DIVISOR`."""
 
 
 def packed(numbers: list[int]) -> array[int]:
@@ -99,18 +99,18 @@ class RecordCache:
         self.resident_bytes = 0
         self.reads = 0
         self.evictions = 0
-        self._homes: dict[int, CachedFile] = {}
+        self._cached_files: dict[int, CachedFile] = {}
         self._files: dict[str, DiskFile] = {}
 
     @property
     def records(self) -> int:
         """Number of records that are currently evicted."""
-        return sum(home.cold for home in self._homes.values())
+        return sum(cached_file.evicted_count for cached_file in self._cached_files.values())
 
     @property
-    def cold_bytes(self) -> int:
+    def evicted_bytes(self) -> int:
         """Total BSON size of the evicted records."""
-        return sum(home.cold_bytes for home in self._homes.values())
+        return sum(cached_file.evicted_bytes for cached_file in self._cached_files.values())
 
     @property
     def has_room(self) -> bool:
@@ -120,20 +120,20 @@ class RecordCache:
     def make_room(self, wanted: int) -> None:
         """Evict records until `wanted` more bytes fit or nothing more can be evicted."""
         while self.resident_bytes and self.resident_bytes + wanted > self.bytes_max:
-            home = max(self._homes.values(), key=_resident_bytes)
+            cached_file = max(self._cached_files.values(), key=_resident_bytes)
             over = self.resident_bytes + wanted - self.bytes_max
-            share = min(self.bytes_max // _SHARE, _ROOM_BYTES_MAX)
-            if not home.evict(max(over, share)):
+            share = min(self.bytes_max // _EVICTION_DIVISOR, _EVICTION_BYTES_MAX)
+            if not cached_file.evict(max(over, share)):
                 return
 
-    def enter(self, home: CachedFile) -> None:
+    def register(self, cached_file: CachedFile) -> None:
         """Start accounting for a file's records."""
-        self._homes[id(home)] = home
+        self._cached_files[id(cached_file)] = cached_file
 
-    def leave(self, home: CachedFile) -> None:
+    def unregister(self, cached_file: CachedFile) -> None:
         """Stop accounting for a file whose collection was dropped."""
-        if self._homes.pop(id(home), None) is not None:
-            self.resident_bytes -= home.resident_bytes
+        if self._cached_files.pop(id(cached_file), None) is not None:
+            self.resident_bytes -= cached_file.resident_bytes
 
     def file(self, path: str) -> DiskFile:
         """Return an open handle for a data file, from a small LRU cache."""
@@ -160,8 +160,8 @@ class RecordCache:
 
     def close(self) -> None:
         """Close all files and break the reference cycles between them and their records."""
-        for home in self._homes.values():
-            home.forget_resident()
+        for cached_file in self._cached_files.values():
+            cached_file.forget_resident()
         for path in list(self._files):
             self.close_file(path)
 
@@ -173,55 +173,65 @@ class CachedFile:
         path: The data file, relative to the dbpath.
         offsets: The offset of each record's line.
         resident_bytes: BSON size of this file's evictable records in memory.
-        cold: Number of evicted records.
-        cold_bytes: Their total BSON size.
+        evicted: Number of evicted records.
+        evicted_bytes: Their total BSON size.
     """
 
     __slots__ = (
-        "_gone", "_resident", "_stale", "_store", "cold", "cold_bytes", "offsets", "path",
-        "resident_bytes", "typical_bytes",
+        "_cache",
+        "_dropped",
+        "_resident",
+        "_stale",
+        "evicted_bytes",
+        "evicted_count",
+        "offsets",
+        "path",
+        "resident_bytes",
+        "typical_line_bytes",
     )  # fmt: skip
 
-    def __init__(self, store: RecordCache, path: str) -> None:
-        self._store = store
+    def __init__(self, cache: RecordCache, path: str) -> None:
+        self._cache = cache
         self.path = path
         self.offsets = Offsets()
         self.resident_bytes = 0
-        self.cold = 0
-        self.cold_bytes = 0
-        self.typical_bytes = 512
+        self.evicted_count = 0
+        self.evicted_bytes = 0
+        self.typical_line_bytes = 512
         self._resident: deque[Record] = deque()
         self._stale = 0
-        self._gone = False
-        store.enter(self)
+        self._dropped = False
+        cache.register(self)
 
     # -- residency -------------------------------------------------------------------------------
 
-    def settle(self, record: Record) -> None:
+    def make_evictable(self, record: Record) -> None:
         """Make a resident record evictable, now that its line is in the file."""
-        record.home = self
+        record.cached_file = self
         self._resident.append(record)
         size = len(record.raw)
         self.resident_bytes += size
-        self._store.resident_bytes += size
+        self._cache.resident_bytes += size
 
-    def settle_all(self, warm: list[Record], count: int, size: int) -> None:
-        """Account for a loaded file of `count` records and `size` bytes. `warm` are resident."""
-        self._resident.extend(warm)
-        self.resident_bytes = sum([len(record.raw) for record in warm])
-        self._store.resident_bytes += self.resident_bytes
-        self.cold = count - len(warm)
-        self.cold_bytes = size - self.resident_bytes
+    def register_loaded(self, resident: list[Record], count: int, size: int) -> None:
+        """Account for a loaded file of `count` records and `size` bytes, resident or not."""
+        self._resident.extend(resident)
+        self.resident_bytes = sum([len(record.raw) for record in resident])
+        self._cache.resident_bytes += self.resident_bytes
+        self.evicted_count = count - len(resident)
+        self.evicted_bytes = size - self.resident_bytes
 
-    def let_go(self, record: Record) -> None:
+    def detach(self, record: Record) -> None:
         """Make a record that is being superseded permanently resident, reading it if needed."""
         size = len(record.raw)
-        record.home = None
+        record.cached_file = None
         self.resident_bytes -= size
-        self._store.resident_bytes -= size
+        self._cache.resident_bytes -= size
         self._stale += 1
         if self._stale > _STALE_SLACK and self._stale * 2 > len(self._resident):
-            self._resident = deque([one for one in self._resident if one.home is self])
+            self._resident = deque(
+                [record for record in self._resident if record.cached_file is self]
+            )
             self._stale = 0
 
     def evict(self, wanted: int) -> int:
@@ -232,20 +242,20 @@ class CachedFile:
             if freed >= wanted:
                 break
             record = queue.popleft()
-            if record.home is not self:
+            if record.cached_file is not self:
                 self._stale -= 1
-            elif record.holds_document:
+            elif record.is_decoded:
                 queue.append(record)
             elif record.__class__ is Record:
                 size = len(record.raw)
                 del record.raw
-                record.__class__ = ColdRecord
-                self.cold += 1
-                self._store.evictions += 1
+                record.__class__ = EvictedRecord
+                self.evicted_count += 1
+                self._cache.evictions += 1
                 freed += size
-        self.cold_bytes += freed
+        self.evicted_bytes += freed
         self.resident_bytes -= freed
-        self._store.resident_bytes -= freed
+        self._cache.resident_bytes -= freed
         return freed
 
     def forget_resident(self) -> None:
@@ -254,14 +264,14 @@ class CachedFile:
 
     def drop(self) -> None:
         """Stop serving reads, because the collection was dropped."""
-        self._gone = True
+        self._dropped = True
         self.forget_resident()
-        self._store.leave(self)
-        self._store.close_file(self.path)
+        self._cache.unregister(self)
+        self._cache.close_file(self.path)
 
     def move(self, path: str, offsets: Offsets) -> None:
         """Switch to the file that compaction wrote."""
-        self._store.close_file(self.path)
+        self._cache.close_file(self.path)
         self.path, self.offsets = path, offsets
 
     # -- reading back ----------------------------------------------------------------------------
@@ -273,46 +283,46 @@ class CachedFile:
 
     def read_back_all(self, records: list[Record]) -> None:
         """Make the evicted ones among these records resident."""
-        cold: list[Record] = [one for one in records if one.__class__ is ColdRecord]
-        if not cold:
+        evicted: list[Record] = [record for record in records if record.__class__ is EvictedRecord]
+        if not evicted:
             return
-        if self._gone:
+        if self._dropped:
             raise MongoError(Code.QUERY_PLAN_KILLED, "collection dropped while it was read")
-        places = list(map(self.offsets.get, [record.rid for record in cold]))
-        if places != sorted(places):
-            cold.sort(key=lambda record: self.offsets.get(record.rid))
-            places.sort()
+        offsets = list(map(self.offsets.get, [record.rid for record in evicted]))
+        if offsets != sorted(offsets):
+            evicted.sort(key=lambda record: self.offsets.get(record.rid))
+            offsets.sort()
         start = 0
-        while start < len(cold):
+        while start < len(evicted):
             end = start + 1
             while (
-                end < len(cold)
-                and places[end] - places[end - 1] < _GAP_BYTES
-                and places[end] - places[start] < _PIECE_BYTES
+                end < len(evicted)
+                and offsets[end] - offsets[end - 1] < _GAP_BYTES
+                and offsets[end] - offsets[start] < _PIECE_BYTES
             ):
                 end += 1
-            self._take(cold[start:end], self._lines(places[start:end]))
+            self._restore(evicted[start:end], self._lines(offsets[start:end]))
             start = end
 
-    def _lines(self, places: list[int]) -> list[bytes]:
+    def _lines(self, offsets: list[int]) -> list[bytes]:
         """Read the lines at these offsets, which are sorted and close together."""
-        file = self._store.file(self.path)
-        first = places[0]
-        block = self._read(file, first, places[-1] - first + 2 * self.typical_bytes)
+        file = self._cache.file(self.path)
+        first = offsets[0]
+        block = self._read(file, first, offsets[-1] - first + 2 * self.typical_line_bytes)
         lines: list[bytes] = []
-        step = max(4096, self.typical_bytes)
-        for place in places:
-            at = place - first
+        step = max(4096, self.typical_line_bytes)
+        for offset in offsets:
+            at = offset - first
             end = block.find(b"\n", at)
             while end < 0:
                 more = self._read(file, first + len(block), step)
                 if not more:
-                    raise self._damage(place, "the line is incomplete")
+                    raise self._corruption(offset, "the line is incomplete")
                 block += more
                 step *= 2
                 end = block.find(b"\n", at)
             lines.append(block[at:end])
-        self.typical_bytes = (7 * self.typical_bytes + len(lines[-1])) // 8 + 8
+        self.typical_line_bytes = (7 * self.typical_line_bytes + len(lines[-1])) // 8 + 8
         return lines
 
     def _read(self, file: DiskFile, offset: int, size: int) -> bytes:
@@ -320,21 +330,21 @@ class CachedFile:
             return file.read_at(offset, size)
         except OSError as error:
             raise MongoError(
-                Code.FILE_STREAM_FAILED, f"{self._store.full_path(self.path)}: {error.strerror}"
+                Code.FILE_STREAM_FAILED, f"{self._cache.full_path(self.path)}: {error.strerror}"
             ) from error
 
-    def _take(self, records: list[Record], lines: list[bytes]) -> None:
+    def _restore(self, records: list[Record], lines: list[bytes]) -> None:
         """Verify the lines and restore the records' BSON from them."""
         text = b"\n".join(lines)
-        parsed = parse_lines(text) if are_sound(lines) else []
-        if [one.rid for one in parsed] != [record.rid for record in records]:
+        parsed = parse_lines(text) if have_valid_checksums(lines) else []
+        if [parsed_line.rid for parsed_line in parsed] != [record.rid for record in records]:
             wrong = next(
                 record
                 for record, line in zip(records, lines, strict=True)
                 if not is_sound(line) or line_rid(line) != (record.rid, False)
             )
-            raise self._damage(self.offsets.get(wrong.rid), "the line is damaged (checksum)")
-        values = [one.o for one in parsed]
+            raise self._corruption(self.offsets.get(wrong.rid), "the line is damaged (checksum)")
+        values = [parsed_line.o for parsed_line in parsed]
         raws = (
             encode_plain(values)
             if b'{"$' not in text
@@ -344,29 +354,29 @@ class CachedFile:
             ]
         )
         total = sum(map(len, raws))
-        self._store.make_room(total)
-        self._store.reads += len(records)
+        self._cache.make_room(total)
+        self._cache.reads += len(records)
         for record, raw in zip(records, raws, strict=True):
             record.raw = raw
             record.__class__ = Record
             self._resident.append(record)
-        self.cold -= len(records)
-        self.cold_bytes -= total
+        self.evicted_count -= len(records)
+        self.evicted_bytes -= total
         self.resident_bytes += total
-        self._store.resident_bytes += total
+        self._cache.resident_bytes += total
 
-    def _damage(self, place: int, reason: str) -> StorageDamagedError:
+    def _corruption(self, offset: int, reason: str) -> StorageDamagedError:
         """Return a corruption error that names the line at this offset."""
-        file = self._store.file(self.path)
-        number, offset = 1, 0
-        while offset < place:
-            piece = file.read_at(offset, min(_PIECE_BYTES, place - offset))
+        file = self._cache.file(self.path)
+        number, scanned = 1, 0
+        while scanned < offset:
+            piece = file.read_at(scanned, min(_PIECE_BYTES, offset - scanned))
             if not piece:
                 break
             number += piece.count(b"\n")
-            offset += len(piece)
-        return StorageDamagedError(self._store.full_path(self.path), number, reason)
+            scanned += len(piece)
+        return StorageDamagedError(self._cache.full_path(self.path), number, reason)
 
 
-def _resident_bytes(home: CachedFile) -> int:
-    return home.resident_bytes
+def _resident_bytes(cached_file: CachedFile) -> int:
+    return cached_file.resident_bytes

@@ -30,12 +30,12 @@ class SessionRecord(Struct, eq=False):
     Attributes:
         txn_number: The highest `txnNumber` seen.
         last_use: Wall time of the last entry, in milliseconds since 1970.
-        own: The statement results of this record's entry.
+        own_runs: The statement results of this record's entry.
         earlier: The previous record with the same `txn_number`, until the chain is merged.
     """
 
     txn_number: int
-    own: list[Run]
+    own_runs: list[Run]
     last_use: int
     earlier: SessionRecord | None = None
     _span: tuple[float, float] | None = None
@@ -57,7 +57,7 @@ class SessionRecord(Struct, eq=False):
         record: SessionRecord | None = self
         while record is not None:
             known = record._span  # noqa: SLF001 -- of the same chain
-            for first, last, *_ in [known] if known else record.own:
+            for first, last, *_ in [known] if known else record.own_runs:
                 lowest, highest = min(lowest, first), max(highest, last)
             record = None if known else record.earlier
         self._span = lowest, highest
@@ -70,14 +70,14 @@ class SessionRecord(Struct, eq=False):
             parts: list[list[Run]] = []
             record: SessionRecord | None = self
             while record is not None:
-                parts.append(record.own)
+                parts.append(record.own_runs)
                 record = record.earlier
             joined: list[Run] = []
             for part in reversed(parts):
                 for run in part:
                     add_run(joined, run)
-            self.own, self.earlier = joined, None
-        return self.own
+            self.own_runs, self.earlier = joined, None
+        return self.own_runs
 
 
 class SessionTable:
@@ -103,7 +103,7 @@ class SessionTable:
         unsaved, self._unsaved = self._unsaved, {}
         return list(unsaved)
 
-    def give_back(self, lsids: list[SessionId]) -> None:
+    def mark_unsaved(self, lsids: list[SessionId]) -> None:
         """Mark sessions as unsaved again after a failed checkpoint."""
         self._unsaved = dict.fromkeys(lsids) | self._unsaved
 

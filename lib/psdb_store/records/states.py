@@ -29,11 +29,11 @@ class _Committed(ReadView):
 
     def __init__(self, versions: MvccStore) -> None:
         self._versions: MvccStore | None = versions
-        self._kept = versions
+        self._store = versions
 
     @property
     def at(self) -> int:  # type: ignore[override]
-        return self._kept.committed_at
+        return self._store.committed_at
 
 
 class Committed(Snapshot):
@@ -54,12 +54,12 @@ class Committed(Snapshot):
     @property
     def next_rid(self) -> int:
         """The id of the next record that will become visible."""
-        fresh = (
+        inserted = (
             new.rid
             for _, new, old in self._versions.tail_of(self.collection)
             if new is not None and old is None
         )
-        return min(fresh, default=self.collection.next_rid)
+        return min(inserted, default=self.collection.next_rid)
 
     def by_id(self, id_key: bytes) -> Record | None:
         c = self.collection

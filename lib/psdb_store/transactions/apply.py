@@ -35,19 +35,19 @@ class Step(NamedTuple):
     at: int = 0
 
 
-def carry_out(
-    unit: WriteUnit, steps: Iterable[Step], real: Mapping[Collection, Collection]
+def apply_steps(
+    unit: WriteUnit, steps: Iterable[Step], in_catalog: Mapping[Collection, Collection]
 ) -> None:
-    """Replay staged writes in order. `real` maps private collections to catalog ones."""
-    numbers: dict[int, int] = {}  # temporary record id -> final record id
-    for place, new, old, kind, along, _at in steps:
-        c = real.get(place, place)
+    """Replay staged writes in order. `in_catalog` maps private collections to catalog ones."""
+    final_rids: dict[int, int] = {}  # temporary record id -> final record id
+    for collection, new, old, kind, along, _at in steps:
+        c = in_catalog.get(collection, collection)
         if old is None:
             assert new is not None
             record = unit.insert(c, new.raw, new.document(), upsert=kind == "upsert")
-            numbers[new.rid] = record.rid
+            final_rids[new.rid] = record.rid
             continue
-        latest = c.records[numbers.get(old.rid, old.rid)]
+        latest = c.records[final_rids.get(old.rid, old.rid)]
         if new is None:
             unit.delete(c, latest)
         else:
@@ -55,7 +55,7 @@ def carry_out(
 
 
 def effects_of(
-    engine: Engine, by: str, made: Iterable[Collection], steps: Iterable[Step]
+    engine: Engine, by: str, created: Iterable[Collection], steps: Iterable[Step]
 ) -> list[bytes]:
     """Return the log effects of staged writes, leaving the state unchanged.
 
@@ -64,11 +64,11 @@ def effects_of(
     """
     effects = [
         b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
-        for c in made
+        for c in created
         for change in _creation(c)
     ]
     with engine.unit(by) as unit:
-        carry_out(unit, steps, {})
+        apply_steps(unit, steps, {})
         effects += unit.effects
     return effects
 

@@ -4,7 +4,8 @@ The commit entry creates them together with the transaction's other writes. If a
 same name was created meanwhile, the commit fails with a write conflict.
 
 If a member of the replica set does not support such entries, the collections are created just
-before the commit by ordinary catalog entries (`make_real`). A crash in between leaves them empty.
+before the commit by ordinary catalog entries (`add_to_catalog`). A crash in between leaves them
+empty.
 """
 
 from __future__ import annotations
@@ -35,32 +36,36 @@ def add_index(engine: Engine, c: Collection, spec: Document) -> None:
     attach_index(c, make_index(c, spec, engine.world.clock.now_ms()))
 
 
-async def make_real(engine: Engine, own: list[Collection]) -> dict[Collection, Collection]:
+async def add_to_catalog(engine: Engine, private: list[Collection]) -> dict[Collection, Collection]:
     """Add collections to the catalog, all or none; map each to its catalog counterpart."""
-    real: dict[Collection, Collection] = {}
+    in_catalog: dict[Collection, Collection] = {}
     try:
-        for c in own:
+        for c in private:
             try:
-                real[c] = await engine.create_collection(c.db, c.name, c.options, bytes(c.uuid))
+                in_catalog[c] = await engine.create_collection(
+                    c.db, c.name, c.options, bytes(c.uuid)
+                )
             except MongoError as error:
-                raise taken(c) if error.code == Code.NAMESPACE_EXISTS else error from error
+                raise (
+                    namespace_conflict(c) if error.code == Code.NAMESPACE_EXISTS else error
+                ) from error
             for index in c.secondary:
-                await engine.create_index(real[c], index.spec)
+                await engine.create_index(in_catalog[c], index.spec)
     except BaseException:
-        await rollback(engine, list(real.values()))
+        await rollback(engine, list(in_catalog.values()))
         raise
-    return real
+    return in_catalog
 
 
-async def rollback(engine: Engine, made: list[Collection]) -> None:
+async def rollback(engine: Engine, created: list[Collection]) -> None:
     """Drop the collections created for a commit that failed, unless they are now in use."""
-    for c in made:
+    for c in created:
         if not c.count and not c.dropped:
             with suppress(MongoError):
                 await engine.drop_collection(c)
 
 
-def taken(c: Collection) -> MongoError:
+def namespace_conflict(c: Collection) -> MongoError:
     """Return the WriteConflict (112) error for a namespace that was created concurrently."""
     return MongoError(
         Code.WRITE_CONFLICT,

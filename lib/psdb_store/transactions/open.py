@@ -18,7 +18,7 @@ from psdb_store.transactions.transaction import Transaction
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
 
-_GONE_MAX: Final = 10_000
+_REMOVED_NAMESPACES_MAX: Final = 10_000
 
 
 class OpenTransactions:
@@ -32,10 +32,10 @@ class OpenTransactions:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._open: dict[Transaction, None] = {}
-        self._held_off: dict[str, int] = {}
+        self._blocked: dict[str, int] = {}
         self.waiting: dict[asyncio.Task[Any] | None, None] = {}
-        self._gone: dict[str, int] = {}
-        self._gone_unknown = 0
+        self._removed: dict[str, int] = {}
+        self._removed_horizon = 0
 
     def __len__(self) -> int:
         return len(self._open)
@@ -88,7 +88,7 @@ class OpenTransactions:
         prepared = self._engine.state.prepared
         return next(filter(None, map(prepared.undecided, names)), None)
 
-    async def end_of_use(self, names: Sequence[str]) -> None:
+    async def wait_until_unused(self, names: Sequence[str]) -> None:
         """Wait until no transaction uses any of these collections or databases."""
         task = asyncio.current_task()
         self.waiting[task] = None
@@ -99,21 +99,21 @@ class OpenTransactions:
             del self.waiting[task]
 
     @contextmanager
-    def held_off(self, names: Sequence[str]) -> Iterator[None]:
+    def block_new_use(self, names: Sequence[str]) -> Iterator[None]:
         """Prevent transactions from starting to use these collections or databases."""
         for name in names:
-            self._held_off[name] = self._held_off.get(name, 0) + 1
+            self._blocked[name] = self._blocked.get(name, 0) + 1
         try:
             yield
         finally:
             for name in names:
-                self._held_off[name] -= 1
-                if not self._held_off[name]:
-                    del self._held_off[name]
+                self._blocked[name] -= 1
+                if not self._blocked[name]:
+                    del self._blocked[name]
 
     def check_use(self, c: Collection) -> None:
         """Raise LockTimeout (24) if a catalog change is waiting for this collection."""
-        if self._held_off and (c.ns in self._held_off or c.db in self._held_off):
+        if self._blocked and (c.ns in self._blocked or c.db in self._blocked):
             raise MongoError(
                 Code.LOCK_TIMEOUT,
                 f"Unable to acquire IX lock on '{{Collection : {c.ns}}}': a change of it waits for "
@@ -122,21 +122,21 @@ class OpenTransactions:
 
     # -- dropped and renamed namespaces ----------------------------------------------------------
 
-    def name_left(self, ns: str) -> None:
+    def namespace_removed(self, ns: str) -> None:
         """Record that a namespace was dropped or renamed, so older snapshots cannot read it."""
-        self._gone.pop(ns, None)
-        self._gone[ns] = self._engine.versions.committed_at
-        if len(self._gone) > _GONE_MAX:
-            self._gone_unknown = self._gone.pop(next(iter(self._gone)))
+        self._removed.pop(ns, None)
+        self._removed[ns] = self._engine.versions.committed_at
+        if len(self._removed) > _REMOVED_NAMESPACES_MAX:
+            self._removed_horizon = self._removed.pop(next(iter(self._removed)))
 
-    def forget_old_names(self) -> None:
+    def prune_removed_namespaces(self) -> None:
         """Discard the records of namespace changes that are older than any possible snapshot."""
         horizon = self._engine.versions.horizon
-        self._gone = {ns: at for ns, at in self._gone.items() if at > horizon}
+        self._removed = {ns: at for ns, at in self._removed.items() if at > horizon}
 
     def check_name(self, ns: str, at: int) -> None:
         """Raise SnapshotUnavailable (246) if the namespace was dropped or renamed after `at`."""
-        if self._gone and self._gone.get(ns, self._gone_unknown) > at:
+        if self._removed and self._removed.get(ns, self._removed_horizon) > at:
             raise MongoError(
                 Code.SNAPSHOT_UNAVAILABLE,
                 f"Unable to read from a snapshot due to pending collection catalog changes to "

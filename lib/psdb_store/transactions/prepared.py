@@ -28,7 +28,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.latch import Latch
 from psdb_store.log.record_effects import apply_effect
-from psdb_store.records.mvcc import Applied, TailEntry, forget_superseded
+from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded
 from psdb_store.records.sessions import Run, pack_statements
 from psdb_store.transactions.write_intents import WriteIntents
 from psdb_world.hybrid_clock import number_of, time_of
@@ -88,7 +88,7 @@ class Prepared:
 
     # -- write intents ---------------------------------------------------------------------------
 
-    def claim(self, catalog: Catalog) -> None:
+    def acquire_intents(self, catalog: Catalog) -> None:
         """Acquire write intents on the records and unique keys that the effects touch."""
         latest: dict[tuple[str, int], Document | None] = {}
         for effect in self.effects:
@@ -96,16 +96,18 @@ class Prepared:
             if c is None:
                 continue  # the transaction creates this collection, so it is private
             rid = effect["rid"]
-            place = effect["ui"], rid
+            record_key = effect["ui"], rid
             document = None
             if effect["op"] != "d":
                 if "diff" in effect:
-                    before = latest[place] if place in latest else c.records[rid].document()
+                    before = (
+                        latest[record_key] if record_key in latest else c.records[rid].document()
+                    )
                     assert before is not None, "what is deleted is not updated"
                     document = differences.apply(before, from_json(effect["diff"]))
                 else:
                     document = from_json(effect["o"])
-            latest[place] = document
+            latest[record_key] = document
             c.next_rid = max(c.next_rid, rid + 1)
             if c.claims is None:
                 c.claims = WriteIntents()
@@ -113,18 +115,18 @@ class Prepared:
                 c.claims.records[rid] = self
                 self._records.append((c, rid))
             if document is not None:
-                self._claim_keys(c, c.claims, document, rid)
+                self._acquire_key_intents(c, c.claims, document, rid)
 
-    def _claim_keys(
-        self, c: Collection, claims: WriteIntents, document: Document, rid: int
+    def _acquire_key_intents(
+        self, c: Collection, intents: WriteIntents, document: Document, rid: int
     ) -> None:
         keys = [("_id_", c.key_of(document, rid))]
         for index in c.secondary:
             if index.ready and (index.unique or index.prepare_unique):
                 keys += [(index.name, key) for key in index.keys_of(document)]
         for key in keys:
-            if key not in claims.keys:
-                claims.keys[key] = self
+            if key not in intents.keys:
+                intents.keys[key] = self
                 self._keys.append((c, key))
 
     def release(self) -> None:
@@ -135,7 +137,7 @@ class Prepared:
         for c, key in self._keys:
             if c.claims is not None:
                 c.claims.keys.pop(key, None)
-        for c in dict.fromkeys(one[0] for one in self._records):
+        for c in dict.fromkeys(held[0] for held in self._records):
             if c.claims is not None and not c.claims.records and not c.claims.keys:
                 c.claims = None
         self._records, self._keys = [], []
@@ -161,7 +163,7 @@ class PreparedTransactions:
 
     def of_session(self, lsid: SessionId) -> Prepared | None:
         """Return the first prepared transaction of a session."""
-        return next((one for one in self.known.values() if one.lsid == lsid), None)
+        return next((prepared for prepared in self.known.values() if prepared.lsid == lsid), None)
 
     # -- log entries -----------------------------------------------------------------------------
 
@@ -180,11 +182,11 @@ class PreparedTransactions:
     def prepare(self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects) -> Prepared:
         """Register a transaction for its `prepare` entry."""
         prepared = Prepared(lsid, number, entry.at, effects, entry.index)
-        self._enter(prepared)
+        self._register(prepared)
 
         def undo() -> None:
             if self.known.get((lsid, number)) is prepared:
-                self._leave(prepared)
+                self._unregister(prepared)
 
         entry.on_undo = undo
         return prepared
@@ -200,24 +202,24 @@ class PreparedTransactions:
         before = 0 if prepared is None else prepared.index
         if prepared is None:
             prepared = Prepared(lsid, number, entry.at, effects, entry.index)
-            self._enter(prepared)
+            self._register(prepared)
         prepared.decided, prepared.index = at, entry.index
 
         def undo() -> None:
             prepared.decided, prepared.index = 0, before
             if not before and self.known.get((lsid, number)) is prepared:
-                self._leave(prepared)
+                self._unregister(prepared)
 
         def take_effect() -> None:
             entry.applied = self._finish(prepared, entry.wall)
 
         entry.on_undo, entry.on_commit = undo, take_effect
 
-    def _enter(self, prepared: Prepared) -> None:
+    def _register(self, prepared: Prepared) -> None:
         self.known[prepared.lsid, prepared.number] = prepared
-        prepared.claim(self._catalog)
+        prepared.acquire_intents(self._catalog)
 
-    def _leave(self, prepared: Prepared) -> None:
+    def _unregister(self, prepared: Prepared) -> None:
         del self.known[prepared.lsid, prepared.number]
         prepared.release()
         prepared.ended.open()
@@ -238,13 +240,13 @@ class PreparedTransactions:
             if record is None or record.txn_number <= prepared.number:
                 self._sessions.note(prepared.lsid, prepared.number, COMMITTED, wall_ms)
         prepared.is_committed = at is not None
-        self._leave(prepared)
+        self._unregister(prepared)
         return applied
 
     # -- checkpoints -----------------------------------------------------------------------------
 
     def rows(self) -> list[dict[str, Any]]:
-        """Return the value of the manifest's `prepared` field."""
+        """Return the value of the manifest's `one` field."""
         return [
             {
                 "lsid": orjson.Fragment(one.lsid.json_bytes()),
@@ -263,10 +265,10 @@ class PreparedTransactions:
             at = _number(row["time"])
             lsid = SessionId.from_json(row["lsid"])
             prepared = Prepared(lsid, row["txnNumber"], at, row["effects"], index)
-            self._enter(prepared)
+            self._register(prepared)
             if row["decided"]:
                 prepared.decided = _number(row["commitTime"]) if "commitTime" in row else None
-                forget_superseded(self._finish(prepared, wall_ms))
+                purge_superseded(self._finish(prepared, wall_ms))
 
     # -- waiting ---------------------------------------------------------------------------------
 
@@ -277,19 +279,21 @@ class PreparedTransactions:
             name: Consider only transactions that write to this collection or database.
             at: Consider only transactions that could commit at or before this time.
         """
-        for one in self.known.values():
-            if (at is None or one.at <= at) and (name is None or one.concerns(name)):
-                return one
+        for prepared in self.known.values():
+            if (at is None or prepared.at <= at) and (name is None or prepared.concerns(name)):
+                return prepared
         return None
 
     def oldest_undecided(self) -> int:
         """Return the oldest prepare timestamp that has no decision in the log; 0 if none."""
-        return min((one.at for one in self.known.values() if one.decided == 0), default=0)
+        return min(
+            (prepared.at for prepared in self.known.values() if prepared.decided == 0), default=0
+        )
 
     async def settled(self, name: str | None = None, at: int | None = None) -> None:
         """Wait until `undecided(name, at)` finds no transaction."""
-        while (one := self.undecided(name, at)) is not None:
-            await one.ended
+        while (prepared := self.undecided(name, at)) is not None:
+            await prepared.ended
 
 
 def _stamp(at: int) -> dict[str, Any]:

@@ -59,7 +59,7 @@ class Snapshot:
         return self.view.record_at(self.collection, rid)
 
     def warm(self, records: list[Record]) -> None:
-        self.collection.warm([record for record in records if record.home is not None])
+        self.collection.warm([record for record in records if record.cached_file is not None])
 
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
         return self.view.scan(self.collection, after, limit, reverse)

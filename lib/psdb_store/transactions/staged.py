@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sortedcontainers import SortedSet
 
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import refusal
+from psdb_store.indexes.arrays import restriction_error
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import entry_of, up_to
@@ -25,7 +25,7 @@ from psdb_store.transactions.write_intents import WriteIntents, write_conflict
 if TYPE_CHECKING:
     from psdb_store.transactions.transaction import Transaction
 
-FIRST_OWN: Final = 1 << 62
+FIRST_TEMPORARY_RID: Final = 1 << 62
 """The first temporary record id."""
 
 
@@ -36,13 +36,13 @@ class Staged(Snapshot):
         records: The latest staged version of each record written; None marks a deletion.
     """
 
-    __slots__ = ("_by_index", "_fresh", "_ids", "_keys", "_rids", "_transaction", "records")
+    __slots__ = ("_by_index", "_ids", "_inserted", "_keys", "_rids", "_transaction", "records")
 
     def __init__(self, collection: Collection, transaction: Transaction) -> None:
         super().__init__(collection, transaction.view)
         self._transaction = transaction
         self.records: dict[int, Record | None] = {}
-        self._fresh: list[int] = []
+        self._inserted: list[int] = []
         self._ids: dict[bytes, int] = {}
         self._by_index: dict[str, Any] = {}
         self._keys: dict[tuple[str, bytes], None] = {}
@@ -50,7 +50,7 @@ class Staged(Snapshot):
 
     # -- reading ---------------------------------------------------------------------------------
 
-    def _shown(self, record: Record | None) -> Record | None:
+    def _overlay(self, record: Record | None) -> Record | None:
         """Return the staged version of a snapshot record, or the record if there is none."""
         if record is None or not self.records:
             return record
@@ -65,36 +65,36 @@ class Staged(Snapshot):
     def by_id(self, id_key: bytes) -> Record | None:
         self._transaction.check()
         rid = self._ids.get(id_key)
-        return self._shown(super().by_id(id_key)) if rid is None else self.records[rid]
+        return self._overlay(super().by_id(id_key)) if rid is None else self.records[rid]
 
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
         self._transaction.check()
         if reverse:
-            if after is None or after >= FIRST_OWN:
-                end = len(self._fresh) if after is None else bisect_left(self._fresh, after)
-                own = self._own(self._fresh[:end][::-1], limit)
-                if own:
-                    return own
+            if after is None or after >= FIRST_TEMPORARY_RID:
+                end = len(self._inserted) if after is None else bisect_left(self._inserted, after)
+                from_staged = self._scan_inserted(self._inserted[:end][::-1], limit)
+                if from_staged:
+                    return from_staged
                 after = None
-            return self._seen(after, limit, reverse=True)
-        if after is None or after < FIRST_OWN:
-            found = self._seen(after, limit, reverse=False)
+            return self._scan_snapshot(after, limit, reverse=True)
+        if after is None or after < FIRST_TEMPORARY_RID:
+            found = self._scan_snapshot(after, limit, reverse=False)
             if found:
                 return found
-            after = FIRST_OWN - 1
-        return self._own(self._fresh[bisect_right(self._fresh, after) :], limit)
+            after = FIRST_TEMPORARY_RID - 1
+        return self._scan_inserted(self._inserted[bisect_right(self._inserted, after) :], limit)
 
-    def _own(self, rids: list[int], limit: int) -> list[Record]:
+    def _scan_inserted(self, rids: list[int], limit: int) -> list[Record]:
         records = (self.records[rid] for rid in rids)
         return [record for record in records if record is not None][:limit]
 
-    def _seen(self, after: int | None, limit: int, *, reverse: bool) -> list[Record]:
+    def _scan_snapshot(self, after: int | None, limit: int, *, reverse: bool) -> list[Record]:
         """Scan the snapshot's records with staged writes applied. An empty list signals the end."""
         while found := super().scan(after, limit, reverse):
             after = found[-1].rid
-            shown = [record for record in map(self._shown, found) if record is not None]
-            if shown:
-                return shown
+            visible = [record for record in map(self._overlay, found) if record is not None]
+            if visible:
+                return visible
         return []
 
     def index_scan(
@@ -113,10 +113,12 @@ class Staged(Snapshot):
         if not staged:
             return super().index_scan(index, low, high, after=after, limit=limit, **bounds)
         reverse = bool(bounds.get("reverse", False))
-        own = index.scan(low, high, after=after, limit=limit, tree=self._entries(index), **bounds)
+        from_staged = index.scan(
+            low, high, after=after, limit=limit, tree=self._entries(index), **bounds
+        )
         # A source that filled its batch may have more entries, so the merged result is complete
         # only up to the earliest such last entry.
-        edges = [own[-1]] if len(own) == limit else []
+        edges = [from_staged[-1]] if len(from_staged) == limit else []
         found: list[tuple[bytes, int]] = []
         while len(found) < limit:
             more = super().index_scan(index, low, high, after=after, limit=limit, **bounds)
@@ -129,8 +131,10 @@ class Staged(Snapshot):
             edges.append(after)
         if edges:
             edge = (max if reverse else min)(edges, key=entry_of)
-            found, own = (up_to(one, edge, reverse=reverse) for one in (found, own))
-        return sorted(found + own, key=entry_of, reverse=reverse)
+            found, from_staged = (
+                up_to(pairs, edge, reverse=reverse) for pairs in (found, from_staged)
+            )
+        return sorted(found + from_staged, key=entry_of, reverse=reverse)
 
     def _entries(self, index: Index) -> Any:
         """Return the staged writes' entries for an index."""
@@ -139,7 +143,7 @@ class Staged(Snapshot):
             tree = self._by_index[index.name] = SortedSet()
             for record in self.records.values():
                 if record is not None:
-                    _enter(tree, index, record)
+                    _add_entries(tree, index, record)
         return tree
 
     # -- staging ---------------------------------------------------------------------------------
@@ -156,22 +160,22 @@ class Staged(Snapshot):
         rid = c.ids.get(id_key)
         if rid is not None and rid not in self.records:
             raise write_conflict()
-        taken = [("_id_", id_key), *self._take(record, None, doc)]
-        self._claim_keys(taken)
-        self._fresh.append(record.rid)
+        unique_keys = [("_id_", id_key), *self._new_unique_keys(record, None, doc)]
+        self._acquire_key_intents(unique_keys)
+        self._inserted.append(record.rid)
         self._ids[id_key] = record.rid
         self._stage(record.rid, record, None)
 
     def replace(self, new: Record, old: Record, doc: Document) -> None:
         """Stage an update. Raises like `put`."""
-        self._claim(old.rid)
-        self._claim_keys(self._take(new, old, doc))
+        self._acquire_record_intent(old.rid)
+        self._acquire_key_intents(self._new_unique_keys(new, old, doc))
         self._stage(new.rid, new, old)
 
     def take_out(self, old: Record) -> None:
         """Stage a delete."""
-        self._claim(old.rid)
-        if old.rid >= FIRST_OWN:
+        self._acquire_record_intent(old.rid)
+        if old.rid >= FIRST_TEMPORARY_RID:
             del self._ids[self.collection.id_key_of(old)]
         self._stage(old.rid, None, old)
 
@@ -185,18 +189,20 @@ class Staged(Snapshot):
                 for key in index.keys_of(old.document()):
                     tree.discard(key + rid.to_bytes(8, "big"))
             if new is not None:
-                _enter(tree, index, new)
+                _add_entries(tree, index, new)
 
-    def _take(self, new: Record, old: Record | None, doc: Document) -> list[tuple[str, bytes]]:
+    def _new_unique_keys(
+        self, new: Record, old: Record | None, doc: Document
+    ) -> list[tuple[str, bytes]]:
         """Check a version against the indexes; return the unique keys that it newly takes."""
-        c, taken = self.collection, []
+        c, unique_keys = self.collection, []
         for index in c.secondary:
             if not index.ready:
                 continue
             keys, paths = index.keys_and_paths(doc)
-            refused = refusal(index, doc, paths)
-            if refused is not None:
-                raise refused
+            error = restriction_error(index, doc, paths)
+            if error is not None:
+                raise error
             index.note_paths(paths)
             if not (index.unique or index.prepare_unique):
                 continue
@@ -204,8 +210,8 @@ class Staged(Snapshot):
             for key in keys:
                 if key not in before:
                     self._check_free(index, key, new.rid, doc)
-                    taken.append((index.name, key))
-        return taken
+                    unique_keys.append((index.name, key))
+        return unique_keys
 
     def _check_free(self, index: Index, key: bytes, rid: int, doc: Document) -> None:
         for _, holder in self.index_scan(index, key, key, after=None, limit=2):
@@ -217,13 +223,13 @@ class Staged(Snapshot):
 
     # -- write intents ---------------------------------------------------------------------------
 
-    def _claims(self) -> WriteIntents:
+    def _intents(self) -> WriteIntents:
         c = self.collection
         if c.claims is None:
             c.claims = WriteIntents()
         return c.claims
 
-    def _claim(self, rid: int) -> None:
+    def _acquire_record_intent(self, rid: int) -> None:
         """Acquire the write intent on a record.
 
         Raises WriteConflict (112) if the record changed after the snapshot or another transaction
@@ -231,35 +237,35 @@ class Staged(Snapshot):
         """
         if rid in self.records:
             return
-        self.view.claim(self.collection, rid)
-        if self._claims().records.setdefault(rid, self._transaction) is not self._transaction:
+        self.view.latest_for_write(self.collection, rid)
+        if self._intents().records.setdefault(rid, self._transaction) is not self._transaction:
             raise write_conflict()
         self._rids[rid] = None
 
-    def _claim_keys(self, taken: list[tuple[str, bytes]]) -> None:
-        if not taken:
+    def _acquire_key_intents(self, unique_keys: list[tuple[str, bytes]]) -> None:
+        if not unique_keys:
             return
-        held = self._claims().keys
-        if any(held.get(one, self._transaction) is not self._transaction for one in taken):
+        held = self._intents().keys
+        if any(held.get(key, self._transaction) is not self._transaction for key in unique_keys):
             raise write_conflict()
-        for one in taken:
-            held[one] = self._transaction
-            self._keys[one] = None
+        for key in unique_keys:
+            held[key] = self._transaction
+            self._keys[key] = None
 
     def release(self) -> None:
         """Release all write intents."""
-        claims = self.collection.claims
-        if claims is None:
+        intents = self.collection.claims
+        if intents is None:
             return
         for rid in self._rids:
-            del claims.records[rid]
-        for one in self._keys:
-            del claims.keys[one]
+            del intents.records[rid]
+        for key in self._keys:
+            del intents.keys[key]
         self._rids, self._keys = {}, {}
-        if not claims.records and not claims.keys:
+        if not intents.records and not intents.keys:
             self.collection.claims = None
 
 
-def _enter(tree: Any, index: Index, record: Record) -> None:
+def _add_entries(tree: Any, index: Index, record: Record) -> None:
     for key in index.keys_of(record.document()):
         tree.add(key + record.rid.to_bytes(8, "big"))

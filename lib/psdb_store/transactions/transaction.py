@@ -26,9 +26,9 @@ from psdb_store.log.segments import WITH_PREPARED
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import created_collections
-from psdb_store.transactions.apply import Step, carry_out, effects_of
+from psdb_store.transactions.apply import Step, apply_steps, effects_of
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, Prepared
-from psdb_store.transactions.staged import FIRST_OWN, Staged
+from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, Staged
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
@@ -61,12 +61,12 @@ class Transaction:
         self.is_open = True
         self.is_committed = False
         self.prepared: Prepared | None = None
-        self.on_end: Callable[[], None] = _nothing
+        self.on_end: Callable[[], None] = _noop
         self.steps: list[Step] = []
         self.made: dict[str, Collection] = {}
-        self._real: dict[Collection, Collection] = {}
+        self._in_catalog: dict[Collection, Collection] = {}
         self._states: dict[Collection, Staged] = {}
-        self._next_rid = FIRST_OWN
+        self._next_rid = FIRST_TEMPORARY_RID
 
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
@@ -117,7 +117,9 @@ class Transaction:
         record = self._version(self._next_rid, raw, doc)
         state.put(record, c.key_of(doc, record.rid), doc)
         self._next_rid += 1
-        self.steps.append(Step(c, record, None, "upsert" if upsert else "", at=self._moment()))
+        self.steps.append(
+            Step(c, record, None, "upsert" if upsert else "", at=self._next_timestamp())
+        )
         return record
 
     def update(
@@ -137,16 +139,16 @@ class Transaction:
             doc = decode(raw)
         new = self._version(record.rid, raw, doc)
         self._writable(c).replace(new, record, doc)
-        self.steps.append(Step(c, new, record, kind, along, self._moment()))
+        self.steps.append(Step(c, new, record, kind, along, self._next_timestamp()))
         return new
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Stage a delete; see `WriteUnit.delete`."""
         del by
         self._writable(c).take_out(record)
-        self.steps.append(Step(c, None, record, at=self._moment()))
+        self.steps.append(Step(c, None, record, at=self._next_timestamp()))
 
-    def _moment(self) -> int:
+    def _next_timestamp(self) -> int:
         """Return a timestamp that orders staged writes within and across shards."""
         return number_of(self._engine.clock.tick())
 
@@ -197,7 +199,7 @@ class Transaction:
         """
         engine = self._engine
         if engine.writer.entry_format < WITH_PREPARED:
-            await self._enter_collections()
+            await self._add_collections_to_catalog()
             return self.commit(by, lsid, txn_number)
         async with engine.catalog_lock:
             self.check()
@@ -210,17 +212,19 @@ class Transaction:
             finally:
                 self.end()
 
-    async def _enter_collections(self) -> None:
+    async def _add_collections_to_catalog(self) -> None:
         """Add the created collections to the catalog. Only the commit may follow."""
         try:
-            real = await created_collections.make_real(self._engine, list(self.made.values()))
+            in_catalog = await created_collections.add_to_catalog(
+                self._engine, list(self.made.values())
+            )
             if not self.is_open:
-                await created_collections.rollback(self._engine, list(real.values()))
+                await created_collections.rollback(self._engine, list(in_catalog.values()))
             self.check()
         except BaseException:
             self.end()
             raise
-        self._real = real
+        self._in_catalog = in_catalog
 
     def commit(self, by: str, lsid: SessionId, txn_number: int) -> int:
         """Apply the staged writes as one log entry; return the log index to wait for.
@@ -233,7 +237,7 @@ class Transaction:
             if self.steps:
                 self._release()
                 with self._engine.unit(by) as unit:
-                    carry_out(unit, self.steps, self._real)
+                    apply_steps(unit, self.steps, self._in_catalog)
                     unit.statement(OUTCOME, {"committed": True})
                     index = unit.commit(lsid=lsid, txn_number=txn_number)
             self.is_committed = True
@@ -278,7 +282,7 @@ class Transaction:
         for c in self.made.values():
             known = self._engine.collection(c.db, c.name) is not None
             if known or self._engine.state.prepared.undecided(c.ns) is not None:
-                raise created_collections.taken(c)
+                raise created_collections.namespace_conflict(c)
 
     def _effects(self, by: str) -> Effects:
         self._release()
@@ -299,13 +303,13 @@ class Transaction:
         self.is_open = False
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
-        self._states, self.steps, self.made, self._real = {}, [], {}, {}
+        self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
         self.view.close()
         self._engine.transactions.forget(self)
         self.ended.open()
-        on_end, self.on_end = self.on_end, _nothing
+        on_end, self.on_end = self.on_end, _noop
         on_end()
 
 
-def _nothing() -> None:
+def _noop() -> None:
     """Default callback."""

@@ -22,7 +22,7 @@ CONFLICT: Final = (
 )
 
 
-class Holder(Protocol):
+class IntentHolder(Protocol):
     """A transaction that holds write intents.
 
     Attributes:
@@ -51,7 +51,7 @@ class IntentConflictError(MongoError):
         holder: The transaction that holds the intent.
     """
 
-    def __init__(self, holder: Holder) -> None:
+    def __init__(self, holder: IntentHolder) -> None:
         super().__init__(Code.WRITE_CONFLICT, CONFLICT)
         self.holder = holder
 
@@ -67,8 +67,8 @@ class WriteIntents:
     __slots__ = ("keys", "records")
 
     def __init__(self) -> None:
-        self.records: dict[int, Holder] = {}
-        self.keys: dict[tuple[str, bytes], Holder] = {}
+        self.records: dict[int, IntentHolder] = {}
+        self.keys: dict[tuple[str, bytes], IntentHolder] = {}
 
     def check_record(self, rid: int, by: str) -> None:
         """Raise IntentConflictError if a non-transactional write must wait for this record.
@@ -78,7 +78,7 @@ class WriteIntents:
         """
         holder = self.records.get(rid)
         if holder is not None:
-            _meet(holder, by)
+            _resolve_conflict(holder, by)
 
     def check_keys(self, index: Index, keys: Iterable[bytes], by: str) -> None:
         """Like `check_record`, for the unique keys that a write would add."""
@@ -87,13 +87,13 @@ class WriteIntents:
         for key in keys:
             holder = self.keys.get((index.name, key))
             if holder is not None:
-                _meet(holder, by)
+                _resolve_conflict(holder, by)
 
 
-_SERVERS_OWN: Final = frozenset({"", "migration", "rangeDeletion", "ttl"})
+_INTERNAL_ORIGINS: Final = frozenset({"", "migration", "rangeDeletion", "ttl"})
 
 
-def _meet(holder: Holder, by: str) -> None:
-    if by not in _SERVERS_OWN or holder.is_prepared:
+def _resolve_conflict(holder: IntentHolder, by: str) -> None:
+    if by not in _INTERNAL_ORIGINS or holder.is_prepared:
         raise IntentConflictError(holder)
     holder.end()

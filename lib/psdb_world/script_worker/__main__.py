@@ -39,7 +39,7 @@ def _limit_process(heap_bytes: int) -> None:
             continue
 
 
-def _end_with(parent: int) -> None:
+def _exit_with_parent(parent: int) -> None:
     """Exit when the parent process does, even in the middle of a script that never returns."""
     while os.getppid() == parent:
         time.sleep(PARENT_CHECK_SECONDS)
@@ -75,13 +75,13 @@ def _serve(heap_bytes: int) -> None:
     sink.flush()
     while True:
         size = int.from_bytes(_read(source, 4), "little")
-        asked = _read(source, 8)
+        requested = _read(source, 8)
         text = _read(source, size).decode()
         try:
-            if asked != session or dispatch is None:
+            if requested != session or dispatch is None:
                 dispatch = None  # free the old context first
                 dispatch = _make_dispatcher(prelude, heap_bytes)
-                session = asked
+                session = requested
             answer = dispatch(text)
         except quickjs.JSException as error:
             # The dispatcher itself failed: it ran out of memory or stack too.
@@ -96,7 +96,7 @@ def _main() -> None:
     heap_bytes = int(sys.argv[1])
     _limit_process(heap_bytes)
     parent = os.getppid()
-    threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+    threading.Thread(target=_exit_with_parent, args=(parent,), daemon=True).start()
     threading.stack_size(THREAD_STACK_BYTES)
     try:
         _serve(heap_bytes)

@@ -81,8 +81,8 @@ def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) 
 BOUNDED = {
     "Collection.dirty": "documents of config.changelog and config.migrationOutcomes",
     "Journal._recent": "the newest 4 MiB of the log",
-    "KeptLines.recent": "the last 1024 lines of getLog",
-    "KeptLines.warnings": "the last 1024 warnings of getLog",
+    "RecentLines.recent": "the last 1024 lines of getLog",
+    "RecentLines.warnings": "the last 1024 warnings of getLog",
     "KnownBodies._known": "512 bodies of small reads",
     "KnownBody.parsed": "as KnownBodies._known",
     "Operation": "the one that set a timer, which has its context",

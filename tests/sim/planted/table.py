@@ -62,9 +62,9 @@ FAULTS: tuple[Fault, ...] = (
         (
             (
                 CANDIDATE,
-                "    state.leave_roles()\n    state.role = Role.PRE_CANDIDATE\n",
+                "    state.reset_role_state()\n    state.role = Role.PRE_CANDIDATE\n",
                 (
-                    "    state.leave_roles()\n    state.votes = None\n"
+                    "    state.reset_role_state()\n    state.votes = None\n"
                     "    state.role = Role.PRE_CANDIDATE\n"
                 ),
             ),
@@ -170,8 +170,8 @@ FAULTS: tuple[Fault, ...] = (
         (
             (
                 CANDIDATE,
-                "    if transfer:\n        _stand(state, transfer=True)\n",
-                "    if True:\n        _stand(state, transfer=transfer)\n",
+                "    if transfer:\n        _become_candidate(state, transfer=True)\n",
+                "    if True:\n        _become_candidate(state, transfer=transfer)\n",
             ),
         ),
         finders=("scripts",),
@@ -183,10 +183,10 @@ FAULTS: tuple[Fault, ...] = (
             (
                 CANDIDATE,
                 (
-                    "        and not state.hears_leader\n"
-                    "        and state.log.is_behind(message.last_index, message.last_term)\n"
+                    "        and not state.has_active_leader\n"
+                    "        and state.log.is_up_to_date(message.last_index, message.last_term)\n"
                 ),
-                "        and not state.hears_leader\n",
+                "        and not state.has_active_leader\n",
             ),
         ),
         finders=("scripts",),
@@ -199,17 +199,17 @@ FAULTS: tuple[Fault, ...] = (
                 CANDIDATE,
                 (
                     "state.leader == message.sender)\n"
-                    "        and state.log.is_behind(message.last_index, message.last_term)\n"
+                    "        and state.log.is_up_to_date(message.last_index, message.last_term)\n"
                 ),
                 "state.leader == message.sender)\n",
             ),
             (
                 CANDIDATE,
                 (
-                    "        and not state.hears_leader\n"
-                    "        and state.log.is_behind(message.last_index, message.last_term)\n"
+                    "        and not state.has_active_leader\n"
+                    "        and state.log.is_up_to_date(message.last_index, message.last_term)\n"
                 ),
-                "        and not state.hears_leader\n",
+                "        and not state.has_active_leader\n",
             ),
         ),
         script="elections",
@@ -237,11 +237,11 @@ FAULTS: tuple[Fault, ...] = (
                 CORE,
                 (
                     "        if isinstance(message, Vote) and not message.transfer and "
-                    "self.hears_leader:\n            return False\n"
+                    "self.has_active_leader:\n            return False\n"
                 ),
                 "",
             ),
-            (CANDIDATE, "        and not state.hears_leader\n", ""),
+            (CANDIDATE, "        and not state.has_active_leader\n", ""),
         ),
         finders=("scripts",),
         script="prevote",
@@ -529,8 +529,8 @@ FAULTS: tuple[Fault, ...] = (
         (
             (
                 LEADER,
-                "    if not state.is_serving:\n        state.reads_early.append(context)\n",
-                "    if False:\n        state.reads_early.append(context)\n",
+                "    if not state.is_serving:\n        state.pending_reads.append(context)\n",
+                "    if False:\n        state.pending_reads.append(context)\n",
             ),
         ),
         script="read_index",
@@ -557,8 +557,8 @@ FAULTS: tuple[Fault, ...] = (
         (
             (
                 LEADER,
-                "        if gone or state.transfer_ticks >= state.settings.election_ticks:\n",
-                "        if gone:\n",
+                "        if removed or state.transfer_ticks >= state.settings.election_ticks:\n",
+                "        if removed:\n",
             ),
         ),
         finders=("scripts",),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from psdb_query.filters.columns import columns_of
-from psdb_store.records.excerpts import Excerpts
+from psdb_store.records.excerpts import ScanCache
 from support.simdisk import SimDisk
 from support.store_kit import open_engine, put, run
 
@@ -56,8 +56,8 @@ def test_blocks_follow_writes_and_their_undoing():
 def test_a_full_cache_keeps_the_first_blocks_until_another_filter_comes(monkeypatch):
     async def scenario(world):
         engine = await open_engine(world)
-        monkeypatch.setattr(Excerpts, "_all", type(Excerpts._all)())
-        monkeypatch.setattr(Excerpts, "bytes_max", 40_000)
+        monkeypatch.setattr(ScanCache, "_all", type(ScanCache._all)())
+        monkeypatch.setattr(ScanCache, "bytes_max", 40_000)
         c = await engine.create_collection("db", "c", {})
         await put(engine, c, *({"_id": n, "a": n, "b": n} for n in range(2000)))
         for path in "ab":

@@ -16,7 +16,7 @@ from psdb_base.order import key
 from psdb_store.engine import Engine
 from psdb_store.failures import StorageDamagedError
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import CACHE_BYTES, HOT, ColdRecord
+from psdb_store.records.record import CACHE_BYTES, DOCUMENT_CACHE, EvictedRecord
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import DBPATH, by_id, check_consistent, open_engine, put, run, state_of
@@ -27,7 +27,7 @@ DATA = f"{DBPATH}/data/db/c/00000001.jsonl"
 @pytest.fixture(autouse=True)
 def _hot_documents() -> Iterator[None]:
     yield
-    HOT.limit(CACHE_BYTES)
+    DOCUMENT_CACHE.set_limit(CACHE_BYTES)
 
 
 async def filled(world: World, count: int = 40, **options: Any) -> tuple[Engine, Collection]:
@@ -36,7 +36,7 @@ async def filled(world: World, count: int = 40, **options: Any) -> tuple[Engine,
     c = await engine.create_collection("db", "c", {})
     await put(engine, c, *({"_id": n, "n": n % 7, "t": "x" * n} for n in range(count)))
     await engine.checkpoint()
-    assert engine.cold.records == count
+    assert engine.record_cache.records == count
     return engine, c
 
 
@@ -44,11 +44,14 @@ def test_asking_for_the_bytes_brings_a_record_back() -> None:
     async def scenario(world: World) -> None:
         engine, c = await filled(world)
         record = c.by_id(key(5))
-        assert type(record) is ColdRecord
+        assert type(record) is EvictedRecord
         assert record.document() == {"_id": 5, "n": 5, "t": "xxxxx"}
-        assert type(record) is not ColdRecord
-        assert engine.cold.records == 39
-        assert engine.cold.cold_bytes + engine.cold.resident_bytes == c.data_size_bytes
+        assert type(record) is not EvictedRecord
+        assert engine.record_cache.records == 39
+        assert (
+            engine.record_cache.evicted_bytes + engine.record_cache.resident_bytes
+            == c.data_size_bytes
+        )
 
     run(scenario, SimDisk())
 
@@ -87,7 +90,7 @@ def test_a_start_makes_no_record_before_it_is_asked_for():
         await engine.close()
         engine = await open_engine(world, cache_bytes=0, eager_documents=0)
         c = engine.collection("db", "c")
-        assert (len(c.records), len(c.records.made)) == (1000, 1001 - 767)  # the exact one's page
+        assert (len(c.records), len(c.records.loaded)) == (1000, 1001 - 767)  # the exact one's page
         assert (by_id(c, 300), by_id(c, 301)) == (None, {"_id": 301, "n": -1})
         with engine.unit() as unit:  # nothing brings a deleted one back, whose page is made late
             unit.remove(c, 0)
@@ -119,7 +122,7 @@ def test_extreme_values_come_back_bit_for_bit(saved):
 
     async def read(world):
         engine = await open_engine(world, cache_bytes=0, eager_documents=0)
-        assert engine.cold.records == (len(rows) if saved else 0)
+        assert engine.record_cache.records == (len(rows) if saved else 0)
         return [record.raw for record in engine.collection("db", "c").scan(None, 10)]
 
     disk = SimDisk()
@@ -138,7 +141,7 @@ def test_lines_of_all_sizes_are_read_back_whole() -> None:
             document = by_id(c, n)
             assert document is not None
             assert len(document["t"]) == sizes[n]
-        engine.cold.make_room(10**9)
+        engine.record_cache.make_room(10**9)
         found = c.scan(None, 100)
         assert [len(one.document()["t"]) for one in found] == sizes
 
@@ -156,13 +159,13 @@ def test_the_bound_holds_and_small_collections_stay() -> None:
                 engine, large, *({"_id": n, "t": "x" * 200} for n in range(start, start + 100))
             )
             await engine.checkpoint()
-            assert engine.cold.resident_bytes <= 20_000
+            assert engine.record_cache.resident_bytes <= 20_000
         for batch in large.batches(50):
             assert all(len(record.raw) > 200 for record in batch)
-            assert engine.cold.resident_bytes <= 20_000
-        assert not [one for one in small.records.values() if type(one) is ColdRecord]
+            assert engine.record_cache.resident_bytes <= 20_000
+        assert not [one for one in small.records.values() if type(one) is EvictedRecord]
         cache = engine.stats()["cache"]
-        assert cache["recordBytes"] == engine.cold.resident_bytes
+        assert cache["recordBytes"] == engine.record_cache.resident_bytes
         assert cache["unsavedRecordBytes"] == 0
         check_consistent(engine)
 
@@ -175,9 +178,9 @@ def test_neither_cache_nor_tables_keep_the_room_of_what_is_gone(how):
         engine = await open_engine(world)
         c = await engine.create_collection("db", "c", {})
         await put(engine, c, *({"_id": n} for n in range(5000)))
-        HOT.give_way(sys.maxsize)
+        DOCUMENT_CACHE.clear_if_stale(sys.maxsize)
         records = c.scan(None, 5000)
-        assert all(record.document() and record.holds_document for record in records)
+        assert all(record.document() and record.is_decoded for record in records)
         if how == "drop":
             await engine.drop_collection(c)
         else:
@@ -188,7 +191,7 @@ def test_neither_cache_nor_tables_keep_the_room_of_what_is_gone(how):
             await engine.committed(engine.log_end)
             assert sum(map(sys.getsizeof, (c.records, c.ids, c.tombstones))) < 100_000
             check_consistent(engine)
-        assert not any(record.holds_document for record in records[10:])
+        assert not any(record.is_decoded for record in records[10:])
 
     run(scenario, SimDisk())
 
@@ -204,8 +207,8 @@ def test_superseded_records_are_forgotten_by_the_bound() -> None:
                 unit.commit()
             await engine.checkpoint()
         assert c.data is not None
-        assert len(c.data.home._resident) < 1200
-        assert engine.cold.resident_bytes == len(c.records[1].raw)
+        assert len(c.data.cached_file._resident) < 1200
+        assert engine.record_cache.resident_bytes == len(c.records[1].raw)
 
     run(scenario, SimDisk())
 
@@ -324,7 +327,7 @@ def test_a_record_of_a_dropped_collection_is_not_read_back() -> None:
         with pytest.raises(MongoError) as caught:
             record.document()
         assert caught.value.code == 175
-        assert engine.cold.records == engine.cold.resident_bytes == 0
+        assert engine.record_cache.records == engine.record_cache.resident_bytes == 0
 
     run(scenario, SimDisk())
 
@@ -390,7 +393,7 @@ def test_ids_of_all_kinds_are_found_without_reading_documents(ids: list[Any]) ->
         await engine.close()
         engine = await open_engine(world, eager_documents=0)
         (c,) = engine.collections("db")
-        assert engine.cold.records > 0
+        assert engine.record_cache.records > 0
         assert {record.raw for batch in c.batches(3) for record in batch} == expected
         check_consistent(engine)
 
@@ -405,14 +408,14 @@ def test_a_large_collection_is_warmed_up_behind_the_start() -> None:
         size = c.data_size_bytes
         await engine.close()
         engine = await open_engine(world, eager_documents=0, background=True)
-        assert engine.cold.records == 1000
-        while engine.cold.records:
+        assert engine.record_cache.records == 1000
+        while engine.record_cache.records:
             await asyncio.sleep(0.001)
-        assert engine.cold.resident_bytes == size
+        assert engine.record_cache.resident_bytes == size
         await engine.close()
         engine = await open_engine(world, eager_documents=0, background=True, cache_bytes=size // 2)
         await asyncio.sleep(1)
-        assert size // 4 < engine.cold.resident_bytes <= size // 2
+        assert size // 4 < engine.record_cache.resident_bytes <= size // 2
         await engine.close()
 
     run(scenario, SimDisk())

@@ -26,7 +26,7 @@ JOURNAL = f"{DBPATH}/journal/0000000000000001.jsonl"
 async def _build(world: World) -> dict[int, State]:
     """Make a small store whose journal is never checkpointed; return the states by index."""
     states: dict[int, State] = {}
-    engine = await open_engine(world, quiet_seconds=0.001)
+    engine = await open_engine(world, idle_seconds=0.001)
     states[engine.log_end] = state_of(engine)
     c = await engine.create_collection("d", "c", {})
     states[engine.log_end] = state_of(engine)

@@ -163,7 +163,7 @@ def test_what_touches_an_index(
     pattern: Document, options: Document, change: Document, touched: bool
 ) -> None:
     old: Document = {"a": 1, "b": {"c": 1}, "s": "some words", "p": [1, 2]}
-    assert index_of(pattern, **options).is_untouched(old, {**old, **change}) is not touched
+    assert index_of(pattern, **options).has_same_keys(old, {**old, **change}) is not touched
 
 
 @given(
@@ -178,7 +178,7 @@ def test_an_untouched_index_has_the_same_keys(old: Document, change: Document) -
         ({"a": 1}, {"partialFilterExpression": {"x": {"$gt": 1}}}), ({"a": 1}, {"sparse": True}),
     ):  # fmt: skip
         index = index_of(pattern, **options)
-        if index.is_untouched(old, new):
+        if index.has_same_keys(old, new):
             assert _keys_or_error(index, old) == _keys_or_error(index, new)
 
 

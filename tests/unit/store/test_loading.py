@@ -46,7 +46,7 @@ def test_a_large_collection(kind, field):
             await engine.close()
             engine = await open_engine(world, eager_documents=0)
             c = engine.collection("db", "c")
-            assert c.data.home.cold >= c.count - 1
+            assert c.data.cached_file.evicted_count >= c.count - 1
             assert state_of(engine) == wanted
             check_consistent(engine)
             with engine.unit() as unit:

@@ -22,13 +22,13 @@ POINTS_PER_RUN = 60
 
 # RARE needs a kill between two operations and a power cut some operations later.
 OFTEN = (
-    "file_writer._secure fdatasync data",
-    "file_writer._secure fdatasync sessions",
-    "file_writer._secure fsync_dir /1",
-    "file_writer._secure fsync_dir data/2",
-    "file_writer._secure fsync_dir data/3",
-    "file_writer._secure fsync_dir data/4",
-    "file_writer._secure fsync_dir sessions/2",
+    "file_writer._sync fdatasync data",
+    "file_writer._sync fdatasync sessions",
+    "file_writer._sync fsync_dir /1",
+    "file_writer._sync fsync_dir data/2",
+    "file_writer._sync fsync_dir data/3",
+    "file_writer._sync fsync_dir data/4",
+    "file_writer._sync fsync_dir sessions/2",
     "durable.make_durable_dirs fsync_dir /1",
     "durable.replace_file fdatasync manifest.json.tmp",
     "durable.replace_file fdatasync member.json.tmp",
@@ -37,12 +37,12 @@ OFTEN = (
     "journal.work fdatasync journal",
     "journal.write_through fdatasync journal",
     "journal.work fsync_dir journal/2",
-    "recovery.secure fsync_dir journal/2",
+    "recovery.sync fsync_dir journal/2",
 )
 RARE = (
     "recovery.refresh fdatasync journal",
-    "recovery.secure fdatasync journal",
-    "recovery.secure fsync_dir /1",
+    "recovery.sync fdatasync journal",
+    "recovery.sync fsync_dir /1",
 )
 
 

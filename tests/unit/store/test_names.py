@@ -16,7 +16,7 @@ from psdb_base.errors import MongoError
 from psdb_store import catalog_changes
 from psdb_store.engine import Engine, StoreOptions
 from psdb_store.files import checkpoint
-from psdb_store.files.directory_names import folder_name
+from psdb_store.files.directory_names import directory_name
 from psdb_world.ports import World
 from psdb_world.real import real_world
 from support.simdisk import SimDisk
@@ -42,26 +42,26 @@ NAMES = [
 ]
 
 
-@pytest.mark.parametrize(("name", "folder"), NAMES)
-def test_folder_names(name: str, folder: str) -> None:
-    assert folder_name(name) == folder
+@pytest.mark.parametrize(("name", "directory"), NAMES)
+def test_directory_names(name: str, directory: str) -> None:
+    assert directory_name(name) == directory
 
 
 def test_long_names_end_in_a_hash() -> None:
-    one, two = folder_name("é" * 100 + "1"), folder_name("é" * 100 + "2")
+    one, two = directory_name("é" * 100 + "1"), directory_name("é" * 100 + "2")
     assert one != two
     assert re.fullmatch(r"(%[0-9a-f]{2}){26}%~[0-9a-f]{32}", one)
 
 
 @given(st.text(max_size=200), st.text(max_size=200))
 def test_names_stay_apart_where_case_is_ignored(one: str, two: str) -> None:
-    folders = folder_name(one), folder_name(two)
-    assert (folders[0].lower() == folders[1].lower()) == (one == two)
-    for folder in folders:
-        assert re.fullmatch(r"[a-z0-9_\-.%~]+", folder)
-        assert len(folder) <= 120
-        assert not folder.startswith(".")
-        assert not folder.endswith(".")
+    directories = directory_name(one), directory_name(two)
+    assert (directories[0].lower() == directories[1].lower()) == (one == two)
+    for directory in directories:
+        assert re.fullmatch(r"[a-z0-9_\-.%~]+", directory)
+        assert len(directory) <= 120
+        assert not directory.startswith(".")
+        assert not directory.endswith(".")
 
 
 def test_collections_with_strange_names_survive() -> None:
@@ -116,7 +116,7 @@ def test_a_database_without_a_name_opens(tmp_path: Path, monkeypatch: pytest.Mon
         with monkeypatch.context() as earlier:
             if not sound:
                 earlier.setattr(catalog_changes, "check_new_namespace", lambda *_names: None)
-                earlier.setattr(checkpoint, "folder_name", lambda name: name)
+                earlier.setattr(checkpoint, "directory_name", lambda name: name)
             asyncio.run(main())
         world.disk.close()  # type: ignore[attr-defined]
 

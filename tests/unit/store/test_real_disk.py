@@ -73,7 +73,7 @@ def test_files_are_private_and_lines_are_json(tmp_path: Path) -> None:
 
 
 def test_blanks_are_there_only_while_it_is_busy(tmp_path: Path) -> None:
-    options = StoreOptions(background=False, quiet_seconds=60, segment_bytes=20_000)
+    options = StoreOptions(background=False, idle_seconds=60, segment_bytes=20_000)
 
     def ends(name):
         return [path.read_bytes()[-1:] for path in sorted(tmp_path.glob(f"{name}/journal/*"))]

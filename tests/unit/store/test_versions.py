@@ -475,8 +475,8 @@ def test_a_writer_claims_what_its_view_sees() -> None:
                 unit.commit()
             for rid in (1, 2):
                 with pytest.raises(MongoError) as conflict:
-                    view.claim(c, rid)
+                    view.latest_for_write(c, rid)
                 assert conflict.value.code == 112
-            assert view.claim(c, 3) is c.records[3]
+            assert view.latest_for_write(c, 3) is c.records[3]
 
     run(main, SimDisk())

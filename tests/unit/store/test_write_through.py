@@ -113,7 +113,7 @@ def test_a_disk_that_fails_at_it_acknowledges_nothing(failing):
 
     async def scenario(world):
         engine, c = await ready(world)
-        assert engine.journal.room > 0
+        assert engine.journal.write_through_bytes > 0
         world.disk.before = fail
         with pytest.raises(MongoError) as caught:
             write(engine, c, {"_id": 0, "n": "lost"})

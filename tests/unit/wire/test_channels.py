@@ -275,7 +275,7 @@ def test_lanes_where_connections_are_scarce(world):
         node.release.set()
         results = await asyncio.gather(*tasks, return_exceptions=True)
         assert [type(one) for one in results].count(bytes) == 7
-        assert pool._patient == 0
+        assert pool._long_polls == 0
 
     with_pool(world, test, size_max=4)
 
@@ -304,7 +304,7 @@ def test_a_request_waits_when_the_system_has_no_descriptor_left(world):
 
         node.release.clear()
         left = 1
-        pool._scarce_until = 0.0
+        pool._backoff_until = 0.0
         first = asyncio.create_task(pool.command("db", {"wait": 1}))
         await until(lambda: node.running == 1)
         assert (await pool.command("db", {"ping": 1}))["name"] == "ping"

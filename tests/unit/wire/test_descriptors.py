@@ -9,7 +9,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from psdb_world.descriptors import HELD_BACK, Reserve, client_limit, server_limit
+from psdb_world.descriptors import SPARE_DESCRIPTORS, Reserve, client_limit, server_limit
 
 
 @pytest.fixture
@@ -32,12 +32,12 @@ def none_left() -> Iterator[Reserve]:
 def test_files_open_when_sockets_have_taken_all(none_left: Reserve) -> None:
     first = none_left.open("/dev/null", os.O_RDONLY)
     second = none_left.open("/dev/null", os.O_RDONLY)
-    assert not none_left.is_whole
+    assert not none_left.is_full
     with pytest.raises(OSError, match="Too many open files"):  # the loop's thread never waits
         none_left.open("/dev/null", os.O_RDONLY)
     none_left.close(first)
     none_left.close(second)
-    assert none_left.is_whole
+    assert none_left.is_full
 
 
 def test_other_errors_are_told() -> None:
@@ -55,4 +55,4 @@ def test_clients_get_most_of_the_limit(limit: int, wanted: int, clients: int) ->
 @pytest.mark.parametrize("limit", [256, 1024, 4096, 1_048_576])
 def test_clients_servers_and_files_fit_into_the_limit(limit: int) -> None:
     assert 16 <= server_limit(limit) <= 65_536
-    assert client_limit(limit) + server_limit(limit) + HELD_BACK <= limit
+    assert client_limit(limit) + server_limit(limit) + SPARE_DESCRIPTORS <= limit

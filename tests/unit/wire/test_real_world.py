@@ -145,7 +145,7 @@ def test_files_and_folders_are_synced_as_macos_wants_it(
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", control)
     monkeypatch.setattr(os, "fsync", synced.append)
-    monkeypatch.setattr(module, "_sync_names", module._sync_full)
+    monkeypatch.setattr(module, "_sync_directory", module._sync_full)
     if number and not falls_back:
         with pytest.raises(OSError, match="injected"):
             disk.fsync_dir(str(tmp_path))

@@ -13,7 +13,7 @@ from psdb_wire import states
 from psdb_wire.connection import Connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.server import Server, ServerConnection
-from psdb_wire.states import CLOSE, CLOSED, CLOSING, IDLE, LOSE, PHASES, PeerKind
+from psdb_wire.states import CLOSE, CLOSED, CLOSING, DISCONNECT, IDLE, PHASES, PeerKind
 from support.logs import ListLog
 
 EMPTY = bson.encode({})
@@ -24,10 +24,10 @@ def test_the_table_is_described() -> None:
     row = re.compile(r"^\| `([A-Z]+)` \| ([^|]*) \| ([^|]*) \| ([^|]*) \|$", re.MULTILINE)
     rows = row.findall(states.__doc__)
     assert [name for name, *_ in rows] == [*PeerKind.__members__, *(p.name.upper() for p in PHASES)]
-    for (_name, _what, bytes_that_come, starts), phase in zip(rows[3:], PHASES, strict=True):
-        assert phase.starts == (starts != "nothing")
-        if bytes_that_come != "none come":
-            assert phase.takes == (bytes_that_come != "are dropped")
+    for (_name, _meaning, incoming, may_start), phase in zip(rows[3:], PHASES, strict=True):
+        assert phase.starts_messages == (may_start != "nothing")
+        if incoming != "none":
+            assert phase.accepts_data == (incoming != "dropped")
 
 
 def test_each_phase_can_be_reached_and_left() -> None:
@@ -41,7 +41,7 @@ def test_each_phase_can_be_reached_and_left() -> None:
         }
     assert reached == {phase.name for phase in PHASES}
     for phase in PHASES:
-        assert phase.after[LOSE] is CLOSED
+        assert phase.after[DISCONNECT] is CLOSED
         assert phase.after[CLOSE] is (CLOSED if phase is CLOSED else CLOSING)
 
 
