@@ -1,11 +1,12 @@
-"""The long counts: everything random that `make test` runs a slice of, in chunks, resumable.
+"""The soak test runner: runs every randomized suite at full size, in resumable chunks.
 
     make soak                                          all parts, up to their goals
     .venv/bin/python tests/soak.py --only power-cut --count 500
     .venv/bin/python tests/soak.py --minutes 30
 
-What is left of the goals stands in `.cache/soak.json`, so an interrupted soak goes on where it
-was. The totals stand in `docs/internals/reliability.md`; no chunk repeats an earlier one.
+The remaining work is saved in `.cache/soak.json`, so an interrupted run resumes where it stopped.
+Cumulative totals are kept in `docs/internals/reliability.md`, and each chunk starts after them, so
+no chunk repeats an earlier one.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ POINTS_PER_RUN = 25
 
 @dataclass
 class Outcome:
-    """What one chunk did: counts to add up, and what failed."""
+    """The result of one chunk: counts for the totals, and failures."""
 
     counts: dict[str, int]
     failures: list[str] = field(default_factory=list)
@@ -41,14 +42,13 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Part:
-    """One kind of long count.
+    """One randomized suite.
 
     Attributes:
-        unit: What is counted, as the report names it.
-        goal: How many a full soak does.
-        chunk: How many at once, between two savings of the state.
-        run: Does `count` of them, beginning with number `first`.
-
+        unit: The name of the counted unit in the report.
+        goal: The number of units in a full soak.
+        chunk: The number of units between two saves of the state.
+        run: Runs `count` units, starting with number `first`.
     """
 
     unit: str
@@ -58,7 +58,7 @@ class Part:
 
 
 def python(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
-    """Run Python in the project with more of an environment."""
+    """Run Python in the project directory with additional environment variables."""
     paths = str(ROOT / "tests")
     return subprocess.run(
         [sys.executable, *arguments],
@@ -70,7 +70,7 @@ def python(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
 
 
 def pytest(unit: str, count: int, *arguments: str, **env: str) -> Outcome:
-    """Run tests; the whole chunk counts, and a failing one is one failure."""
+    """Run pytest as one chunk. A failing chunk counts as a single failure."""
     done = python("-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments, **env)
     if done.returncode == 0:
         return Outcome({unit: count})
@@ -80,7 +80,7 @@ def pytest(unit: str, count: int, *arguments: str, **env: str) -> Outcome:
 
 
 def replayed(scenario: str, first: int, count: int) -> Outcome:
-    """Run seeds of a simulated scenario by its own program."""
+    """Run seeds of a simulation scenario through `sim.replay`."""
     done = python("-m", "sim.replay", scenario, f"--first={first}", f"--count={count}", "--json")
     if done.returncode not in {0, 1}:
         return Outcome({}, [f"{scenario} --first {first}: {done.stderr[-2000:]}"])
@@ -95,7 +95,7 @@ def replayed(scenario: str, first: int, count: int) -> Outcome:
 
 
 def changes(first: int, count: int) -> Outcome:
-    """Let sixteen clients change the same names, on a router and on a member."""
+    """Run concurrent DDL from sixteen clients on the same names, on a router and on a member."""
     return pytest(
         "seconds",
         2 * count,
@@ -106,7 +106,7 @@ def changes(first: int, count: int) -> Outcome:
 
 
 def crash_points(first: int, count: int) -> Outcome:
-    """Cut the power of a store at random points of random workloads."""
+    """Simulate power failures at random points of random storage workloads."""
     return pytest(
         "crash points",
         count,
@@ -117,7 +117,7 @@ def crash_points(first: int, count: int) -> Outcome:
 
 
 def kill_rounds(first: int, count: int) -> Outcome:
-    """Kill a server's process during a stream of acknowledged inserts."""
+    """Kill a server during a stream of acknowledged inserts."""
     return pytest(
         "rounds",
         count,
@@ -128,7 +128,7 @@ def kill_rounds(first: int, count: int) -> Outcome:
 
 
 def failovers(first: int, count: int) -> Outcome:
-    """Kill, freeze and depose primaries of a replica set of processes under writers."""
+    """Kill, suspend and step down the primaries of a real replica set under write load."""
     return pytest(
         "rounds",
         count,
@@ -151,7 +151,7 @@ def fuzz_messages(first: int, count: int) -> Outcome:
 
 
 def pipelines(first: int, count: int) -> Outcome:
-    """Run random pipelines on clusters of one and of three shards, against plain `psdb_query`."""
+    """Compare random pipelines on clusters of one and three shards with `psdb_query` alone."""
     return pytest(
         "pipelines",
         count,
@@ -165,7 +165,7 @@ def pipelines(first: int, count: int) -> Outcome:
 
 
 def storms(first: int, count: int) -> Outcome:
-    """Run storms over the consensus core."""
+    """Run randomized fault schedules against the Raft core."""
     return pytest(
         "storms",
         count,
@@ -176,7 +176,7 @@ def storms(first: int, count: int) -> Outcome:
 
 
 def transaction_rounds(_first: int, count: int) -> Outcome:
-    """Kill processes of two shards under clients whose transactions write to both."""
+    """Kill the processes of two shards during cross-shard transactions."""
     return pytest(
         "rounds",
         count,
@@ -186,7 +186,7 @@ def transaction_rounds(_first: int, count: int) -> Outcome:
 
 
 def balanced(first: int, count: int) -> Outcome:
-    """Balance clusters of processes from one shard to three under writers and kills."""
+    """Rebalance real clusters from one shard to three, under write load and process kills."""
     return pytest(
         "runs",
         count,
@@ -199,7 +199,7 @@ def balanced(first: int, count: int) -> Outcome:
 
 
 def statements(first: int, count: int) -> Outcome:
-    """Try statements about every operator of the query language."""
+    """Fuzz every operator of the query language."""
     return pytest(
         "statements",
         count,
@@ -211,26 +211,26 @@ def statements(first: int, count: int) -> Outcome:
 
 
 def query_laws(_first: int, count: int) -> Outcome:
-    """Run the laws of the query language, 50,000 examples each."""
+    """Run the property tests of the query language with 50,000 examples each."""
     return pytest(
         "examples", count, "-m", "soak", "--timeout=7200", "tests/unit/query", PSDB_SOAK="1"
     )
 
 
 def sharded_spec(_first: int, count: int) -> Outcome:
-    """Run all specification tests that a sharded cluster may run."""
+    """Run all driver specification tests that apply to a sharded cluster."""
     return pytest(
         "runs", count, "tests/integration/spec/test_sharded_spec.py", PSDB_SPEC_SHARDED="all"
     )
 
 
 def all_tests(_first: int, count: int) -> Outcome:
-    """Run what `make test-all` runs, with examples drawn anew."""
+    """Run the tests of `make test-all` with fresh Hypothesis examples."""
     return pytest("runs", count, "--numprocesses=2", "--dist=loadfile", "--no-loadscope-reorder")
 
 
 def marked(_first: int, count: int) -> Outcome:
-    """Run the tests that only a soak runs: planted faults, laws over many examples."""
+    """Run the tests marked `soak`: planted faults and large property tests."""
     return pytest(
         "runs",
         count,
@@ -272,20 +272,20 @@ PARTS: dict[str, Part] = {
 
 
 def read_totals(text: str) -> dict[str, dict[str, int]]:
-    """Read the totals that a report carries, by part and name."""
+    """Return the totals stored in a report, by part and counter."""
     found = _TOTALS.search(text)
     return {} if found is None else json.loads(found[1])
 
 
 def add(totals: dict[str, dict[str, int]], part: str, outcome: Outcome) -> None:
-    """Add what a chunk did."""
+    """Add the outcome of a chunk to the totals."""
     of_part = totals.setdefault(part, {})
     for name, value in outcome.counts.items():
         of_part[name] = of_part.get(name, 0) + value
 
 
 def table(totals: dict[str, dict[str, int]]) -> str:
-    """Make the report's table, with the totals themselves in a comment behind it."""
+    """Format the report's table, followed by a comment that holds the totals as JSON."""
     lines = ["| part | completed | details |", "|---|---:|---|"]
     for name, part in PARTS.items():
         counts = totals.get(name, {})
@@ -297,7 +297,7 @@ def table(totals: dict[str, dict[str, int]]) -> str:
 
 
 def with_table(text: str, totals: dict[str, dict[str, int]]) -> str:
-    """Put the table between the markers of a report."""
+    """Replace the table between the markers of a report."""
     head, _, rest = text.partition(BEGIN)
     _, _, tail = rest.partition(END)
     return f"{head}{BEGIN}\n{table(totals)}\n{END}{tail}"
@@ -307,7 +307,7 @@ def with_table(text: str, totals: dict[str, dict[str, int]]) -> str:
 
 
 def read_state() -> dict[str, Any]:
-    """Return what is left to do by part, and what failed so far."""
+    """Return the remaining work by part, and the failures so far."""
     if STATE.exists():
         state: dict[str, Any] = json.loads(STATE.read_text(encoding="utf-8"))
         return state
@@ -315,7 +315,7 @@ def read_state() -> dict[str, Any]:
 
 
 def save(path: Path, text: str) -> None:
-    """Replace a file as a whole."""
+    """Replace a file atomically."""
     path.parent.mkdir(exist_ok=True)
     fresh = path.with_suffix(".new")
     fresh.write_text(text, encoding="utf-8")
@@ -323,7 +323,7 @@ def save(path: Path, text: str) -> None:
 
 
 def soak(names: list[str], state: dict[str, Any], end: float) -> list[str]:
-    """Run chunks of these parts in turn until all is done or the time is over."""
+    """Run chunks of these parts round-robin until all are done or the deadline has passed."""
     failed: list[str] = []
     left: dict[str, int] = state["left"]
     while (open_parts := [name for name in names if left[name] > 0]) and time.monotonic() < end:
@@ -336,7 +336,7 @@ def soak(names: list[str], state: dict[str, Any], end: float) -> list[str]:
             first = totals.get(name, {}).get(part.unit, 0)
             started = time.monotonic()
             outcome = part.run(first, count)
-            totals = read_totals(REPORT.read_text(encoding="utf-8"))  # other parts may run beside
+            totals = read_totals(REPORT.read_text(encoding="utf-8"))  # parts can run in parallel
             add(totals, name, outcome)
             left[name] -= count
             failed += outcome.failures
@@ -354,11 +354,13 @@ def soak(names: list[str], state: dict[str, Any], end: float) -> list[str]:
 
 
 def main(arguments: list[str]) -> int:
-    """Run what the command line asks for; 1 when something failed."""
+    """Run the selected parts. Returns 1 if a chunk failed."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else "")
-    parser.add_argument("--only", action="append", choices=sorted(PARTS), help="this part alone")
-    parser.add_argument("--count", type=int, help="so many of each part, whatever was left")
-    parser.add_argument("--minutes", type=float, help="begin nothing more after this time")
+    parser.add_argument("--only", action="append", choices=sorted(PARTS), help="run only this part")
+    parser.add_argument(
+        "--count", type=int, help="units to run per part, replacing the saved state"
+    )
+    parser.add_argument("--minutes", type=float, help="start no new chunk after this time")
     options = parser.parse_args(arguments)
     names = options.only or list(PARTS)
     state = read_state()
@@ -371,7 +373,7 @@ def main(arguments: list[str]) -> int:
     try:
         failed = soak(names, state, end)
     except KeyboardInterrupt:
-        print("interrupted; the same command goes on from here")
+        print("interrupted; run the same command to resume")
         return 130
     print(f"{len(failed)} failures; totals are in {REPORT.relative_to(ROOT)}")
     return 1 if failed else 0

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Brings what tests need of other programs: mongosh and the way to a browser into node_modules/, MongoDB's
-# database tools into .tools/. Without Node or micromamba those tests are skipped.
+# Installs the optional programs that some tests use: mongosh and Playwright into node_modules/, and
+# the MongoDB database tools into .tools/. Without Node or micromamba, those tests are skipped.
 set -u
 cd "$(dirname "$0")/.."
 if command -v micromamba >/dev/null 2>&1 && [ ! -x .tools/bin/mongodump ] && ! command -v mongodump >/dev/null 2>&1; then

@@ -1,10 +1,9 @@
-"""Cases of pipelines on real clusters: a router, a config server and shards in this process.
+"""Run aggregation cases on an in-process cluster with a router, a config server and shards.
 
-The clusters are `psdb up`'s own (`psdb.launch.cluster.LocalCluster`) over a disk in memory;
-commands take the way of the wire. Collections are sharded by `_id`, so that the documents of a case
-are spread. Without a sort the order of a sharded collection's documents is whatever its shards'
-is, so the answer that a case must get is worked out by plain `psdb_query` over the documents
-in the order in which the cluster gives them; then it must be the same to the byte.
+The cluster is the `LocalCluster` of `psdb up` on a simulated disk, and commands are encoded as on
+the wire. Collections are sharded by `_id` to spread each case's documents. Without a sort, their
+order depends on the shards, so the expected result is computed by `psdb_query` from the documents
+in the order in which the cluster returns them. Both results must be identical byte for byte.
 """
 
 from __future__ import annotations
@@ -30,18 +29,17 @@ T = TypeVar("T")
 
 DB = "db"
 SPLIT_AT = (2, 4)
-"""Where a ranged collection is split; the parts go to the shards in turn."""
+"""The split points of a ranged collection. The chunks go to the shards round-robin."""
 
 
 @dataclass(frozen=True)
 class Layout:
-    """How a case's collections are laid out.
+    """The sharding of a case's collections.
 
     Attributes:
-        shards: How many there are.
-        main: How the collection of the pipeline is sharded: "hashed", "ranged" or not ("").
-        others: The same of the other collections.
-
+        shards: The number of shards.
+        main: How the pipeline's collection is sharded: "hashed", "ranged", or "" for unsharded.
+        others: The same for the other collections.
     """
 
     shards: int
@@ -61,12 +59,7 @@ _CURSOR = {"batchSize": 10**6}
 
 
 class Cluster:
-    """A running cluster and the collections that cases use again.
-
-    Args:
-        shards: How many.
-
-    """
+    """A running cluster whose collections are reused from case to case."""
 
     def __init__(self, shards: int) -> None:
         self.loop = asyncio.new_event_loop()
@@ -90,7 +83,7 @@ class Cluster:
         return self.loop.run_until_complete(work)
 
     def command(self, command: Doc, db: str = DB) -> Doc:
-        """Run a command through the router; raise its error."""
+        """Run a command through the router. Raises MongoError if it fails."""
         return self.run(self.channel.command(db, command))
 
     def close(self) -> None:
@@ -98,12 +91,12 @@ class Cluster:
         self.loop.close()
 
     def collection(self, name: str, kind: str) -> str:
-        """Return the name of a collection that is laid out so, made when it is first needed."""
-        made = f"{name}_{kind}" if kind else name
-        if made in self.ready:
-            return made
-        self.ready[made] = kind
-        ns = f"{DB}.{made}"
+        """Return the name of a collection with this kind of sharding, creating it on first use."""
+        created = f"{name}_{kind}" if kind else name
+        if created in self.ready:
+            return created
+        self.ready[created] = kind
+        ns = f"{DB}.{created}"
         if kind == "hashed":
             self.command({"shardCollection": ns, "key": {"_id": "hashed"}}, "admin")
         elif kind == "ranged":
@@ -113,17 +106,17 @@ class Cluster:
                 to = f"shard{(at + 1) % len(self.cluster.shards)}"
                 self.command({"moveChunk": ns, "find": {"_id": bound}, "to": to}, "admin")
         else:
-            self.command({"create": made})
-        return made
+            self.command({"create": created})
+        return created
 
     def fill(self, name: str, docs: list[Doc]) -> None:
-        """Let a collection hold these documents."""
+        """Replace the contents of a collection."""
         wanted = encoded(docs)
         if self._filled.get(name, []) == wanted:
             return
         if self._filled.get(name):
             self.command({"delete": name, "deletes": [{"q": {}, "limit": 0}]})
-        self._filled[name] = [b""]  # whatever a failing insert leaves
+        self._filled[name] = [b""]  # matches no contents, in case the insert fails
         if docs:
             reply = self.command({"insert": name, "documents": docs})
             if "writeErrors" in reply:
@@ -131,18 +124,18 @@ class Cluster:
         self._filled[name] = wanted if all("_id" in doc for doc in docs) else [b""]
 
     def index(self, name: str, key: Doc, **options: Any) -> None:
-        """Make an index when it is first needed."""
+        """Create an index unless it exists."""
         spec = {"key": key, "name": "_".join(key), **options}
         if (name, spec["name"]) not in self._indexed:
             self._indexed[name, spec["name"]] = True
             self.command({"createIndexes": name, "indexes": [spec]})
 
     def documents(self, name: str) -> list[Doc]:
-        """Return a collection's documents in the order in which a pipeline gets them."""
+        """Return a collection's documents in the order in which a pipeline reads them."""
         return self.aggregate(name, [])
 
     def aggregate(self, name: str | None, pipeline: list[Any], **options: Any) -> list[Doc]:
-        """Run a pipeline and fetch all."""
+        """Run a pipeline and exhaust its cursor."""
         target: Any = 1 if name is None else name
         cursor = self.command(
             {"aggregate": target, "pipeline": pipeline, "cursor": _CURSOR, **options}
@@ -157,11 +150,11 @@ class Cluster:
 
 
 class CannotBeStored(Exception):
-    """Documents that no collection can hold as they are, such as two of one `_id`."""
+    """The documents are not valid contents of a collection, e.g. because of a duplicate `_id`."""
 
 
 def renamed(pipeline: Any, names: dict[str, str]) -> Any:
-    """Let the stages of a pipeline name the collections as the cluster does."""
+    """Replace the collection names in a pipeline with the names used in the cluster."""
     if type(pipeline) is list:
         return [renamed(one, names) for one in pipeline]
     if type(pipeline) is not dict:
@@ -176,11 +169,11 @@ def renamed(pipeline: Any, names: dict[str, str]) -> Any:
 
 
 def main_collection(cluster: Cluster, one: Case, layout: Layout) -> str:
-    """Return the name of the pipeline's collection, with the indexes that its stage demands."""
+    """Return the name of the pipeline's collection, after creating the indexes it requires."""
     spec = one.pipeline[0] if one.pipeline else {}
     near = spec.get("$geoNear", None) if type(spec) is dict else None
     if near is None:
-        for field in ("z", "z.y"):  # what a `$merge` may be on
+        for field in ("z", "z.y"):  # possible `on` fields of a `$merge`
             cluster.index("t", {field: 1}, unique=True, sparse=True)
         return cluster.collection("c", layout.main)
     flat = any(type(doc.get("loc")) is list for doc in one.docs)
@@ -211,7 +204,7 @@ def run_on(cluster: Cluster, one: Case, layout: Layout) -> tuple[list[Doc], Case
 
 
 def check_on(cluster: Cluster, one: Case, layout: Layout) -> None:
-    """Check that a case gets from a cluster what plain `psdb_query` gives."""
+    """Assert that the cluster returns the same result as `psdb_query` alone."""
     if isinstance(one.expected, Fails):
         with pytest.raises(MongoError) as caught:
             run_on(cluster, one, layout)
@@ -226,11 +219,11 @@ def check_on(cluster: Cluster, one: Case, layout: Layout) -> None:
 
 
 def check_random(cluster: Cluster, one: Case, layout: Layout) -> None:
-    """Check that a cluster gives what plain `psdb_query` gives, optimised or not."""
+    """Like `check_on` for a generated case, which has no expected result and may fail."""
     try:
         found, ordered = run_on(cluster, one, layout)
     except MongoError:
-        # A document that is no longer looked at raises no error, so either of them may raise.
+        # The optimizer can skip the document that fails, so compare with the unoptimized run.
         with pytest.raises(MongoError):
             run_case(one, optimize=False)
         return
@@ -239,7 +232,7 @@ def check_random(cluster: Cluster, one: Case, layout: Layout) -> None:
 
 
 def unordered(docs: list[Doc]) -> list[Doc]:
-    """Sort the arrays in documents, where any order is right."""
+    """Sort the top-level arrays of each document, for results whose order is unspecified."""
     return [
         {
             name: sorted(value, key=order.key) if type(value) is list else value

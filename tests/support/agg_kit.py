@@ -1,7 +1,7 @@
-"""Cases of pipelines: documents, a pipeline, and the documented result or error.
+"""Table-driven aggregation tests: input documents, a pipeline, and the expected result or error.
 
-Every case runs in several ways that must agree: optimised and not, in batches of one and of
-seven, with hardly any memory (so that blocking stages spill), and split over three shards.
+Each case runs in several ways that must agree: with and without the optimizer, in batches of one
+and of seven, with almost no memory (so that blocking stages spill), and split over three shards.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Doc = dict[str, Any]
 
 @dataclass(frozen=True)
 class Fails:
-    """An error: its code, and a part of its message."""
+    """An expected error: its code and a substring of its message."""
 
     code: int
     part: str = ""
@@ -109,7 +109,7 @@ def run_case(one: Case, *, optimize: bool = True, batch: int = 7, **options: Any
 
 
 def run_split(one: Case, parts: list[list[Doc]]) -> list[Doc]:
-    """Run a case as a sharded cluster does: shards' parts by wire, then the merging part."""
+    """Run a case as a sharded cluster does: the shard pipeline on each part, then the merge."""
     world = make_world(one)
     whole = compile_case(one, world)
     split = split_pipeline(whole)
@@ -135,7 +135,7 @@ async def _over_wire(stream: Any) -> Any:
 
 
 def cut(docs: list[Doc], parts: int) -> list[list[Doc]]:
-    """Cut documents into contiguous parts."""
+    """Split documents into contiguous parts."""
     size = -(-len(docs) // parts) or 1
     return [docs[at * size : (at + 1) * size] for at in range(parts)]
 

@@ -1,4 +1,4 @@
-"""A world for pipelines under test: collections in memory, spill files, seeded chance."""
+"""In-memory `PipelinePorts` for pipeline tests: collections, spill files and seeded randomness."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-// A browser that does what it is told: a line of JSON with a function's body in, a line with its result out.
+// Remote control for Playwright: reads a function body per JSON line and writes its result as one line.
 
 import {createRequire} from "node:module";
 import {createInterface} from "node:readline";
 
-const {chromium} = createRequire(import.meta.url)("../node_modules/playwright-core");
+const {chromium} = createRequire(import.meta.url)("../../node_modules/playwright-core");
 const AsyncFunction = (async () => {}).constructor;
 
 const browser = await chromium.launch({

@@ -1,4 +1,4 @@
-"""Chromium without a window, for tests of pages; they are skipped where it is missing."""
+"""Headless Chromium for tests of web pages. The tests are skipped if it is not installed."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ _NAMES = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable
 
 
 def chromium() -> str:
-    """Return where the browser is, or skip the test."""
+    """Return the path of the browser, or skip the test."""
     if shutil.which("node") is None or not (ROOT / "node_modules/playwright-core").is_dir():
-        pytest.skip("Node or playwright-core is missing (tests/tools.sh brings it)")
+        pytest.skip("Node or playwright-core is missing (tests/tools.sh installs it)")
     named = os.environ.get("CHROMIUM")
     found = next(filter(None, map(shutil.which, [named] if named else _NAMES)), None)
     if found is None:
-        pytest.skip("no Chromium found: install it, or name it in CHROMIUM")
+        pytest.skip("no Chromium found: install it, or set CHROMIUM to its path")
     return found
 
 
 class Browser:
-    """One page; `does` runs Playwright's JavaScript with `page`, and returns what that returns."""
+    """One browser page, controlled through Playwright."""
 
     def __init__(self) -> None:
         self._process = subprocess.Popen(
@@ -38,7 +38,7 @@ class Browser:
         )
 
     def does(self, code: str, value: Any = None) -> Any:
-        """Run the body of an async function of `page`, `context`, `errors` and `value`."""
+        """Run `code` as an async JavaScript function of `page`, `context`, `errors` and `value`."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(json.dumps({"code": code, "value": value}) + "\n")
@@ -48,11 +48,11 @@ class Browser:
         return reply.get("result")
 
     def text(self, selector: str) -> str:
-        """Return the text that is shown there."""
+        """Return the visible text of the first matching element."""
         return str(self.does("return page.locator(value).first().innerText()", selector))
 
     def waits_for(self, selector: str) -> None:
-        """Wait until there is such an element."""
+        """Wait until a matching element exists."""
         self.does("await page.locator(value).first().waitFor()", selector)
 
     def __enter__(self) -> Self:

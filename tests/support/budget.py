@@ -16,7 +16,7 @@ TEST_SECONDS_MAX = 1.0
 """Tests over 0.25 s should be marked `slow`. The limit is four times that, to absorb noise."""
 TOTAL_SECONDS_MAX = 90.0
 """Two workers take 45 s for this, which leaves 15 s of the minute for startup and collection."""
-_REFERENCE_LOOP_SECONDS = 0.004
+_REFERENCE_LOOP_SECONDS = 0.007
 _CALIBRATION_INTERVAL_SECONDS = 0.5
 _PROPERTY = "reference_cpu_seconds"
 

@@ -1,4 +1,4 @@
-"""The rows of the data-driven tests, by kind: for counting them and for running some by wire."""
+"""Access to the rows of table-driven unit tests, to count them and to rerun them on a server."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any, Final
 
 TESTS: Final = Path(__file__).resolve().parents[1] / "unit"
 LEAST_FIELDS: Final = 3
-"""A row says at least what goes in, what is asked and what comes out."""
+"""A case has at least an input, an operation and an expected result."""
 
 
-def modules(folder: str) -> Iterator[ModuleType]:
-    """Import the test modules of a folder."""
-    for path in sorted((TESTS / folder).glob("test_*.py")):
-        name = f"case_tables_{folder}_{path.stem}"
+def modules(directory: str) -> Iterator[ModuleType]:
+    """Import the test modules of a directory under tests/unit."""
+    for path in sorted((TESTS / directory).glob("test_*.py")):
+        name = f"case_tables_{directory}_{path.stem}"
         spec = importlib.util.spec_from_file_location(name, path)
         assert spec is not None
         assert spec.loader is not None
@@ -26,7 +26,7 @@ def modules(folder: str) -> Iterator[ModuleType]:
 
 
 def rows(module: ModuleType) -> Iterator[tuple[str, Any]]:
-    """Give the rows of a module's tests as (name of the test, row)."""
+    """Yield (test name, row) for each parameter row of a module's tests."""
     for name, test in list(vars(module).items()):
         if not name.startswith("test_"):
             continue
@@ -43,5 +43,5 @@ def rows(module: ModuleType) -> Iterator[tuple[str, Any]]:
 
 
 def is_case(row: Any) -> bool:
-    """Tell whether a row is a case, and not just one value that a test is repeated for."""
+    """Return whether a row is a complete case rather than a single parameter value."""
     return (type(row) is tuple and len(row) >= LEAST_FIELDS) or hasattr(row, "page")

@@ -1,4 +1,4 @@
-"""Certificates for tests, made by an authority of their own that nobody else trusts."""
+"""TLS certificates for tests, issued by a throwaway certificate authority."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import trustme
 
 @dataclass(frozen=True)
 class Authority:
-    """Makes certificates in a folder."""
+    """A certificate authority that writes its files to a directory."""
 
     folder: Path
     authority: trustme.CA
@@ -26,8 +26,8 @@ class Authority:
         return str(self.folder / "ca.pem")
 
     def issue(self, name: str, *, unit: str) -> str:
-        """Make a certificate with its key in one file; return its path."""
-        made = self.authority.issue_cert(
+        """Write a certificate and its private key to one PEM file, and return the path."""
+        certificate = self.authority.issue_cert(
             "localhost",
             "127.0.0.1",
             common_name=name,
@@ -35,6 +35,8 @@ class Authority:
             organization_unit_name=unit,
         )
         path = self.folder / f"{name}.pem"
-        path.write_bytes(made.private_key_pem.bytes() + made.cert_chain_pems[0].bytes())
+        path.write_bytes(
+            certificate.private_key_pem.bytes() + certificate.cert_chain_pems[0].bytes()
+        )
         path.chmod(0o600)
         return str(path)

@@ -1,7 +1,7 @@
-"""Runs tables of filter and projection cases.
+"""Table-driven tests of filters and projections.
 
-A filter case is (manual page, values or documents, filter, expected). Documents get their place
-in the list as `_id`; `expected` is the list of places that match, or an `Err`.
+A filter case is (manual page, values or documents, filter, expected). Each document gets its list
+index as `_id`, and `expected` is the list of matching indexes or an `Err`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ENV = make_env(DatetimeMS(1_700_000_000_000))
 
 
 def with_ids(docs: Sequence[Any]) -> list[dict[str, Any]]:
-    """Number documents; anything else becomes the field `a` of one (`...` is a missing field)."""
+    """Add `_id` to documents. Any other value becomes the field `a`; `...` is a missing field."""
     out: list[dict[str, Any]] = []
     for index, doc in enumerate(docs):
         fields = doc if type(doc) is dict and not doc.get("$value") else {"a": doc}
@@ -39,7 +39,7 @@ def with_ids(docs: Sequence[Any]) -> list[dict[str, Any]]:
 
 
 def scanned(filter_: Any, docs: list[Any]) -> list[Any]:
-    """Scan by columns: all at once, and each with its twin, where a column has one type."""
+    """Run the columnar scan on all documents, and on pairs of equal ones (a single-type column)."""
     found = filter_.scan.batch(docs, ENV)
     twice = [one for doc in docs for one in filter_.scan.batch([doc, doc], ENV)]
     assert list(map(id, twice)) == [id(doc) for doc in found for _ in range(2)]
@@ -47,7 +47,7 @@ def scanned(filter_: Any, docs: list[Any]) -> list[Any]:
 
 
 def find(docs: Sequence[Any], spec: dict[str, Any], ctx: CompileContext = CTX) -> Any:
-    """Return the ids that match, or the MongoError; the scan must agree with single matches."""
+    """Return the matching ids or the MongoError. The scan must agree with `Filter.matches`."""
     try:
         filter_ = compile_filter(spec, ctx)
         numbered = with_ids(docs)
@@ -59,7 +59,7 @@ def find(docs: Sequence[Any], spec: dict[str, Any], ctx: CompileContext = CTX) -
 
 
 def agrees(page: str, found: Any, expected: Any) -> None:
-    """Compare an outcome with what a case says."""
+    """Assert that an outcome is the expected value or error."""
     if isinstance(expected, Err):
         assert isinstance(found, MongoError), f"{page}: {found!r} instead of {expected}"
         assert found.code == expected.code, f"{page}: {found}"
@@ -71,13 +71,12 @@ def agrees(page: str, found: Any, expected: Any) -> None:
 
 
 def check_filter(case: FilterCase) -> None:
-    """Run one row of filters."""
     page, docs, spec, expected = case
     agrees(page, find(docs, spec), expected)
 
 
 def project(doc: dict[str, Any], spec: dict[str, Any], query: dict[str, Any] | None = None) -> Any:
-    """Apply a projection of `find`, or return the MongoError."""
+    """Apply a `find` projection, or return the MongoError."""
     before = repr(doc)
     try:
         filter_ = None if query is None else compile_filter(query, CTX)
@@ -89,12 +88,11 @@ def project(doc: dict[str, Any], spec: dict[str, Any], query: dict[str, Any] | N
 
 
 def check_projection(case: ProjectionCase) -> None:
-    """Run one row of projections."""
     page, doc, spec, expected = case
     agrees(page, project(doc, spec), expected)
 
 
 def table(cases: Sequence[Any]) -> Any:
-    """Parametrize a test by rows."""
+    """Return a decorator that parametrizes a test with the cases."""
     ids = [f"{case[0]}-{number}" for number, case in enumerate(cases)]
     return pytest.mark.parametrize("case", cases, ids=ids)

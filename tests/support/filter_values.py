@@ -1,4 +1,4 @@
-"""One document for each interesting value, by name; cases say which names match."""
+"""One document for each edge-case BSON value. Filter cases list the names that must match."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Runs `psdb` without the garbage collector and tells what it would have had to collect.
+"""Memory leak probe: runs `psdb` with the garbage collector off and reports cyclic garbage.
 
     python tests/support/garbage_probe.py FILE up --dbpath …
 
-At SIGUSR2 it looks for cyclic garbage that arose since the start or the last signal, and writes a
-line of JSON to FILE: how many objects of which type, the errors among them and where each one came
-from, and the bytes of the strings that they keep. And where the servers still keep something about
-databases and collections whose name begins with "vanished".
+On SIGUSR2 it appends a JSON line to FILE about the garbage created since the previous signal:
+object counts by type, the exceptions among them with their tracebacks, and the size of the strings
+they hold. The line also lists the containers that still refer to a database or collection whose
+name contains "vanished".
 """
 
 from __future__ import annotations
@@ -27,78 +27,80 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 VANISHED: Final = "vanished"
 
 
-def _place(code: CodeType, line: int) -> str:
+def _location(code: CodeType, line: int) -> str:
     return f"{os.path.relpath(code.co_filename, ROOT)}:{line} {code.co_qualname}"
 
 
-def _came_from(error: BaseException) -> str:
+def _traceback_of(error: BaseException) -> str:
     places = []
     trace = error.__traceback__
     while trace is not None:
-        places.append(_place(trace.tb_frame.f_code, trace.tb_lineno))
+        places.append(_location(trace.tb_frame.f_code, trace.tb_lineno))
         trace = trace.tb_next
     return f"{type(error).__name__} < {' < '.join(reversed(places))}"
 
 
 def _text_bytes(found: list[Any]) -> int:
-    """Return the bytes of long strings that these objects refer to, each counted once."""
+    """Return the total size of the distinct long strings that these objects refer to."""
     texts = {
         id(one): len(one)
-        for thing in found
-        for one in gc.get_referents(thing)
+        for item in found
+        for one in gc.get_referents(item)
         if isinstance(one, bytes | str | bytearray) and len(one) > 4096
     }
     return sum(texts.values())
 
 
-def _names_vanished(thing: Any) -> bool:
-    if isinstance(thing, str):
-        return VANISHED in thing
-    if isinstance(thing, bytes):
-        return VANISHED.encode() in thing
-    if isinstance(thing, tuple):
-        return any(map(_names_vanished, thing))
-    return _names_vanished(getattr(thing, "ns", None) or ())
+def _names_vanished(item: Any) -> bool:
+    if isinstance(item, str):
+        return VANISHED in item
+    if isinstance(item, bytes):
+        return VANISHED.encode() in item
+    if isinstance(item, tuple):
+        return any(map(_names_vanished, item))
+    return _names_vanished(getattr(item, "ns", None) or ())
 
 
 def _kept() -> dict[str, int]:
-    """Count what containers of our objects and modules hold about what has vanished."""
+    """Count the references to dropped namespaces in PSDB's objects and modules, by attribute."""
     found: Counter[str] = Counter()
-    gc.unfreeze()  # what a collection left was set apart
+    gc.unfreeze()  # the server freezes the survivors of a collection
     for owner in gc.get_objects():
         module = owner.__name__ if isinstance(owner, ModuleType) else type(owner).__module__
         if not isinstance(module, str) or not module.startswith("psdb_"):
             continue
         fields = dict(getattr(owner, "__dict__", {}))
         fields |= {name: getattr(owner, name, None) for name in getattr(owner, "__slots__", ())}
-        owned = owner.__name__ if isinstance(owner, ModuleType) else type(owner).__qualname__
+        owner_name = owner.__name__ if isinstance(owner, ModuleType) else type(owner).__qualname__
         if _names_vanished(fields.get("ns")):
-            found[owned] += 1
+            found[owner_name] += 1
         for name, held in fields.items():
             if isinstance(held, dict | deque | list | WeakKeyDictionary | WeakValueDictionary):
                 count = sum(map(_names_vanished, list(held)))
                 if isinstance(held, dict):
                     count += sum(map(_names_vanished, held.values()))
-                found[f"{owned}.{name}"] += count
+                found[f"{owner_name}.{name}"] += count
     return {place: count for place, count in sorted(found.items()) if count}
 
 
 def report() -> dict[str, Any]:
-    """Collect, and tell what was found."""
+    """Run a collection and describe the garbage."""
     gc.unfreeze()
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
     gc.set_debug(0)
     found, gc.garbage[:] = list(gc.garbage), []
-    frames = [_place(one.f_code, one.f_lineno or 0) for one in found if isinstance(one, FrameType)]
-    told = {
+    frames = [
+        _location(one.f_code, one.f_lineno or 0) for one in found if isinstance(one, FrameType)
+    ]
+    summary = {
         "objects": len(found),
         "text_bytes": _text_bytes(found),
         "types": dict(Counter(type(one).__qualname__ for one in found).most_common()),
-        "errors": dict(Counter(_came_from(e) for e in found if isinstance(e, BaseException))),
+        "errors": dict(Counter(_traceback_of(e) for e in found if isinstance(e, BaseException))),
         "frames": dict(Counter(frames)),
         "functions": dict(Counter(
-            _place(one.__code__, one.__code__.co_firstlineno)
+            _location(one.__code__, one.__code__.co_firstlineno)
             for one in found if isinstance(one, FunctionType)
         )),
         "coroutines": dict(Counter(
@@ -106,13 +108,12 @@ def report() -> dict[str, Any]:
         )),
     }  # fmt: skip
     del found, frames
-    gc.unfreeze()  # the server sets apart what a collection leaves
+    gc.unfreeze()  # the server freezes the survivors of a collection
     gc.collect()
-    return told | {"kept": _kept()}
+    return summary | {"kept": _kept()}
 
 
 def main() -> int:
-    """Run what the command line asks for."""
     sys.path.insert(0, str(ROOT))
     import uvloop
 
@@ -120,13 +121,13 @@ def main() -> int:
     sys.argv = ["psdb", *sys.argv[2:]]
     run = uvloop.run
 
-    def tell() -> None:
+    def write_report() -> None:
         line = json.dumps(report())
         with out.open("a", encoding="utf-8") as file:
             file.write(line + "\n")
 
     async def watched(work: Coroutine[Any, Any, Any]) -> Any:
-        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR2, tell)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR2, write_report)
         gc.disable()
         return await work
 

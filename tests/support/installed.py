@@ -1,4 +1,4 @@
-"""PSDB as a wheel in an environment of its own, for tests of what its users have."""
+"""Build PSDB and install it into a separate virtual environment, as a user would."""
 
 from __future__ import annotations
 
@@ -17,32 +17,32 @@ def run(*command: str | Path, cwd: Path = ROOT) -> str:
 
 
 def pip(*arguments: str | Path) -> None:
-    """Call pip so that it needs no network: what builds and runs PSDB is installed here."""
+    """Run pip. The callers pass --no-index, because all dependencies are already installed."""
     run(sys.executable, "-m", "pip", "-q", "--disable-pip-version-check", *arguments)
 
 
-def build_wheel(source: Path, folder: Path) -> Path:
-    pip("wheel", "--no-deps", "--no-build-isolation", "--no-index", "-w", folder, source)
-    return next(folder.iterdir())
+def build_wheel(source: Path, directory: Path) -> Path:
+    pip("wheel", "--no-deps", "--no-build-isolation", "--no-index", "-w", directory, source)
+    return next(directory.iterdir())
 
 
-def make_environment(folder: Path, *what: str | Path) -> Path:
-    """Install PSDB into an environment of its own that shares this one's other packages.
+def make_environment(directory: Path, *requirements: str | Path) -> Path:
+    """Install PSDB into a new environment that borrows the dependencies of the current one.
 
-    They come by a path in a .pth file: Python does not look for further .pth files there, so the
-    checkout, which is installed here, is not seen.
+    A .pth file adds the current site-packages. Python does not process further .pth files in such a
+    directory, so the editable install of the checkout stays invisible.
     """
-    run(sys.executable, "-m", "venv", "--without-pip", folder)
-    own = sysconfig.get_path("purelib", vars={"base": str(folder)})
-    Path(own, "shared.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
+    run(sys.executable, "-m", "venv", "--without-pip", directory)
+    site_packages = sysconfig.get_path("purelib", vars={"base": str(directory)})
+    Path(site_packages, "shared.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
     pip(
         "--python",
-        folder,
+        directory,
         "install",
         "--ignore-installed",
         "--no-deps",
         "--no-build-isolation",
         "--no-index",
-        *what,
+        *requirements,
     )
-    return folder
+    return directory

@@ -1,4 +1,4 @@
-"""A log for tests: it keeps lines as their parts."""
+"""An in-memory log that tests can inspect."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from psdb_world.log import make_logger
 
 
 class ListLog:
-    """Keeps what is logged.
+    """Records log lines as tuples.
 
     Attributes:
-        lines: Severity, component, id, message and attributes (`ctx` among them) of each.
-        logger: What a world takes as its log.
-
+        lines: The severity, component, id, message and attributes (including `ctx`) of each line.
+        logger: The logger to pass to a `World`.
     """
 
     def __init__(self) -> None:

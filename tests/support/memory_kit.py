@@ -1,10 +1,9 @@
-"""Clients that send much, fail, and clean up; and servers that tell their cyclic garbage."""
+"""Workloads and servers for memory leak tests."""
 
 from __future__ import annotations
 
 import json
 import signal
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -14,13 +13,14 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from support.servers import Server
+from support.waiting import wait_until
 
 CLIENTS = 4
 PROBE = Path(__file__).parent / "garbage_probe.py"
 
 
 def _failing(things: Any, large: str) -> tuple[Callable[[], Any], ...]:
-    """Return commands that fail, each with a large string."""
+    """Return commands that fail, each of which carries a large string."""
     run = things.database.command
     return (
         lambda: things.insert_one({"_id": 1, "text": large}),
@@ -45,7 +45,7 @@ def _failing(things: Any, large: str) -> tuple[Callable[[], Any], ...]:
 
 
 def visit(client: MongoClient[Any], size: int, name: str) -> None:
-    """Send commands of `size` bytes, most of which fail, leave cursors open, drop the database."""
+    """Send commands of `size` bytes, most of which fail, abandon cursors, and drop the database."""
     things = client[name].things
     large = "x" * size
     things.insert_one({"_id": 1, "text": large})
@@ -59,14 +59,14 @@ def visit(client: MongoClient[Any], size: int, name: str) -> None:
         raise AssertionError(f"command {number} succeeded, which has to fail")
     things.update_one({"_id": 2}, {"$set": {"text": large}})
     assert things.find_one({"text": large, "_id": 2}) is not None
-    # Open cursors: the driver is not told of them, so it is the server that lets them go.
+    # The driver does not know about these cursors, so the server has to release them.
     for _ in range(3):
         things.database.command("find", "things", filter={"text": {"$ne": "y"}}, batchSize=1)
     client.drop_database(name)
 
 
 class Visitors:
-    """Several clients that visit a server at the same time, round after round."""
+    """Several clients that run `visit` concurrently, in rounds."""
 
     def __init__(self, uri: str) -> None:
         self._clients: list[MongoClient[Any]] = [
@@ -78,13 +78,12 @@ class Visitors:
         return self
 
     def __exit__(self, *error: object) -> None:
-        """Close all connections."""
         for client in self._clients:
             client.close()
         self._pool.shutdown(cancel_futures=True)
 
     def round(self, size: int) -> None:
-        """Have each client visit once; a checkpoint follows."""
+        """Run `visit` once per client, then force a checkpoint."""
 
         def one(number: int) -> None:
             visit(self._clients[number], size, f"memory{number}")
@@ -94,7 +93,7 @@ class Visitors:
 
 
 class ProbedServer(Server):
-    """A server without a garbage collector, which tells what there was for it."""
+    """A server that runs under `garbage_probe.py`."""
 
     def __init__(self, arguments: list[str], dbpath: Path) -> None:
         super().__init__(arguments, dbpath)
@@ -102,15 +101,12 @@ class ProbedServer(Server):
         self.program = (str(PROBE), str(self._reports))
 
     def garbage(self) -> dict[str, Any]:
-        """Return what became garbage in cycles since the last time."""
+        """Return the report on the cyclic garbage created since the previous call."""
         assert self.process is not None
         before = self._lines()
         self.process.send_signal(signal.SIGUSR2)
-        deadline = time.monotonic() + 60
-        while len(lines := self._lines()) == len(before):
-            assert time.monotonic() < deadline, "the server tells nothing"
-            time.sleep(0.01)
-        report: dict[str, Any] = json.loads(lines[-1])
+        wait_until(lambda: len(self._lines()) > len(before), "the probe reports")
+        report: dict[str, Any] = json.loads(self._lines()[-1])
         return report
 
     def _lines(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Servers of other makers for tests, where their programs are on the path."""
+"""Third-party servers for interoperability tests, which are skipped if a program is not on PATH."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from support.waiting import wait_until
 
 
 @contextmanager
-def other_engine(program, folder):
-    """Run `ferretdb` (1.24, on SQLite) or `mongod` (a set of one); give its `host`."""
+def other_engine(program, directory):
+    """Run `ferretdb` (1.24, on SQLite) or `mongod` (a one-member set), and yield its `host`."""
     if shutil.which(program) is None:
         pytest.skip(f"{program} is not installed")
     (port,) = free_ports(1)
@@ -23,13 +23,13 @@ def other_engine(program, folder):
     flags = {
         "ferretdb": [
             "--handler=sqlite",
-            f"--sqlite-url=file:{folder}/",
+            f"--sqlite-url=file:{directory}/",
             f"--listen-addr={address}",
-            f"--state-dir={folder}",
+            f"--state-dir={directory}",
             "--telemetry=disable",
             "--debug-addr=-",
         ],
-        "mongod": ["--replSet=other", f"--dbpath={folder}", f"--port={port}"],
+        "mongod": ["--replSet=other", f"--dbpath={directory}", f"--port={port}"],
     }[program]
     quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     with subprocess.Popen([program, *flags], **quiet) as process:

@@ -1,4 +1,4 @@
-"""A collection in memory, without an engine, for tests of the planner."""
+"""An in-memory collection without a storage engine, for query planner tests."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ENV: Env = make_env(DatetimeMS(1_700_000_000_000))
 
 
 class Kit:
-    """A collection with documents and indexes, changed by hand."""
+    """A collection whose documents and indexes the test modifies directly."""
 
     def __init__(self, documents: list[Document] = [], indexes: list[Document] = []) -> None:  # noqa: B006
         self.collection = Collection("test", "c", bytes(16), {})
@@ -121,7 +121,7 @@ class Kit:
 
 
 def run(plan: Plan, batch: int = 7) -> list[Document]:
-    """Run a plan to its end."""
+    """Execute a plan and return all documents."""
     execution = plan.open()
     found: list[Document] = []
     while not execution.done:
@@ -130,7 +130,7 @@ def run(plan: Plan, batch: int = 7) -> list[Document]:
 
 
 def stages_of(plan: Document) -> list[str]:
-    """Names of the stages of a plan, from the top down, branches one after the other."""
+    """Return the stage names of a plan in depth-first preorder."""
     names = [plan["stage"]]
     for child in [plan["inputStage"]] if "inputStage" in plan else plan.get("inputStages", []):
         names += stages_of(child)

@@ -1,7 +1,7 @@
-"""A grammar of statements in the query language: sensible, nearly sensible, and neither.
+"""A grammar-based fuzzer for the query language: valid, almost valid and invalid statements.
 
-`statement(number)` is the same for ever: which operator it is about goes round through all the
-names of the tables, the rest is drawn from a generator seeded with the number.
+`statement(number)` is deterministic. The number selects the operator round-robin from the operator
+tables, and seeds the generator for everything else.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from psdb_query.updates.table import MODIFIERS
 Document = dict[str, Any]
 
 SCRIPTED = ("$function", "$where")
-"""Operators that need the engine for JavaScript, which pure functions are not given."""
+"""Operators that need the JavaScript engine, which the fuzzer does not provide."""
 EXPRESSIONS = sorted(name for name, family in OPERATORS.items() if family is not None)
 PROJECTIONS = ["$", "$elemMatch", "$meta", "$slice"]
 ARRAY_MODIFIERS = ["$each", "$position", "$slice", "$sort"]
@@ -45,7 +45,7 @@ NAMES = [
     *(("expression", name) for name in EXPRESSIONS),
     *(("sort", name) for name in ("1", "-1", "$meta")),
 ]
-"""Everything that a statement may be about: (kind, name)."""
+"""Every operator that a statement can target, as (kind, name)."""
 
 ARGUMENTS: dict[str, tuple[str, ...]] = {
     "$convert": ("input", "to", "format?", "onError?", "onNull?"),
@@ -86,7 +86,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "$unsetField": ("field", "input"),
     "$zip": ("inputs", "useLongestLength?", "defaults?"),
 }  # fmt: skip
-"""Arguments by name; one with `?` may be left out."""
+"""The named arguments of each operator. A trailing `?` marks an optional argument."""
 
 COUNTS: dict[str, tuple[int, ...]] = {
     **dict.fromkeys(
@@ -110,7 +110,7 @@ COUNTS: dict[str, tuple[int, ...]] = {
     **dict.fromkeys(("$indexOfArray", "$indexOfBytes", "$indexOfCP"), (2, 3, 4)),
     **dict.fromkeys(("$cond", "$substr", "$substrBytes", "$substrCP"), (3,)),
 }  # fmt: skip
-"""How many operands in an array; one that is not listed takes one."""
+"""The possible operand counts of each operator. Unlisted operators take one operand."""
 
 WORDS: dict[str, list[Any]] = {
     "as": ["x", "this", "y", "X", ""],
@@ -138,7 +138,7 @@ WORDS: dict[str, list[Any]] = {
         "year", "quarter", "month", "week", "day", "hour", "minute", "second", "millisecond", "x",
     ],
 }  # fmt: skip
-"""What an argument is mostly one of."""
+"""Typical values of the named arguments."""
 
 DATES = [DatetimeMS(ms) for ms in (0, -1, 1_700_000_000_123, 951_782_400_000, -62_135_596_800_000)]
 TEXTS = [
@@ -188,12 +188,12 @@ class Statement:
 
 
 def statement(number: int) -> Statement:
-    """Make a statement; all of a row of `len(NAMES)` numbers are about different operators."""
+    """Generate a statement. Any `len(NAMES)` consecutive numbers target different operators."""
     kind, name = NAMES[number % len(NAMES)]
-    return _Maker(Random(f"query language {number}")).statement(kind, name)
+    return _Generator(Random(f"query language {number}")).statement(kind, name)
 
 
-class _Maker:
+class _Generator:
     def __init__(self, random: Random) -> None:
         self.random = random
         self.used: set[tuple[str, str]] = set()
@@ -207,7 +207,7 @@ class _Maker:
         return self.random.choice(list(choices))
 
     def value(self, depth: int = 2) -> Any:
-        """Any value; numbers and short texts, documents and arrays that paths lead into."""
+        """Generate a value, favoring numbers, short strings and nested containers."""
         if depth and self.chance(0.4):
             if self.chance(0.5):
                 return [self.value(depth - 1) for _ in range(self.random.randrange(4))]
@@ -219,13 +219,13 @@ class _Maker:
         return {name: self.value(depth) for name in names}
 
     def stored(self) -> Document:
-        """Make a document as a collection holds it."""
+        """Generate a document that is valid in a collection."""
         return {"_id": 1, **{name: self.value(3) for name in "abc" if self.chance(0.7)}}
 
     # -- filters --------------------------------------------------------------------------------
 
     def filter(self, depth: int = 2) -> Document:
-        """Make conditions on a few fields."""
+        """Generate conditions on a few fields."""
         out: Document = {}
         for _ in range(self.random.randrange(1, 3)):
             if depth and self.chance(0.2):
@@ -237,7 +237,7 @@ class _Maker:
         return out
 
     def condition(self, depth: int) -> Document:
-        """Make operators under a field."""
+        """Generate the operators that apply to one field."""
         names = [self.one(FIELD) for _ in range(self.random.choice((1, 1, 2)))]
         return {name: self.operand(name, depth) for name in names}
 
@@ -249,7 +249,7 @@ class _Maker:
         return make(self, max(depth - 1, 0))
 
     def pathless(self, name: str, depth: int) -> Document:
-        """Make a condition that stands by itself."""
+        """Generate a top-level condition, which has no field path."""
         self.used.add(("filter", name))
         make = _OPERANDS.get(name)
         return {name: self.value() if make is None or self.chance(0.05) else make(self, depth)}
@@ -462,7 +462,7 @@ class _Maker:
         inner = self.condition(1)
         return [self.one([{"e": inner}, {"e.b": inner}, {"e": self.value(1)}, {"f": 1}, {}])]
 
-    # -- the rest -------------------------------------------------------------------------------
+    # -- projections and statements -------------------------------------------------------------
 
     def projection(self, name: str) -> Document:
         self.used.add(("projection", name))
@@ -530,19 +530,19 @@ class _Maker:
         return Statement(kind, name, spec, documents, collation, array_filters, self.used)
 
 
-def _values(maker: _Maker, depth: int) -> list[Any]:
+def _values(maker: _Generator, depth: int) -> list[Any]:
     return [maker.value(1) for _ in range(maker.random.randrange(4))]
 
 
-def _mask(maker: _Maker, _depth: int) -> Any:
+def _mask(maker: _Generator, _depth: int) -> Any:
     return maker.one([0, 5, Int64(2**40), [0, 3], [70], Binary(b"\x05"), -1, 1.5, ["x"]])
 
 
-_OPERANDS: dict[str, Callable[[_Maker, int], Any]] = {
+_OPERANDS: dict[str, Callable[[_Generator, int], Any]] = {
     "$all": lambda m, d: m.one([_values(m, d), [{"$elemMatch": m.condition(0)}]]),
     "$alwaysFalse": lambda m, d: m.one([1, 1.0, 0]),
     "$alwaysTrue": lambda m, d: m.one([1, 1.0, 0]),
-    "$and": _Maker.filters,
+    "$and": _Generator.filters,
     "$bitsAllClear": _mask,
     "$bitsAllSet": _mask,
     "$bitsAnyClear": _mask,
@@ -559,10 +559,10 @@ _OPERANDS: dict[str, Callable[[_Maker, int], Any]] = {
     "$near": lambda m, d: m.near(),
     "$nearSphere": lambda m, d: m.near(),
     "$nin": _values,
-    "$nor": _Maker.filters,
+    "$nor": _Generator.filters,
     "$not": lambda m, d: m.one([m.condition(d), Regex("a"), {"$not": {"$gt": 1}}]),
     "$options": lambda m, d: m.one(["i", "imsx", "q", 1]),
-    "$or": _Maker.filters,
+    "$or": _Generator.filters,
     "$regex": lambda m, d: m.one(["a", "^a.*b$", "(a|b)+c", "[", Regex("a", "i"), "(?i)x", 1, ""]),
     "$sampleRate": lambda m, d: m.one([0.5, 0, 1, 1.5, "x"]),
     "$size": lambda m, d: m.one([0, 1, 2, 2.0, Int64(3), -1, 1.5, "x"]),
@@ -570,4 +570,4 @@ _OPERANDS: dict[str, Callable[[_Maker, int], Any]] = {
     "$type": lambda m, d: m.one(["int", "number", 2, -1, ["array", 10], "x", 99, [], 1.5]),
     "$within": lambda m, d: m.region(),
 }
-"""How operands of a query operator are made; one that is not listed takes any value."""
+"""Operand generators by query operator. Unlisted operators take any value."""

@@ -1,4 +1,4 @@
-"""A replica set of real processes, for tests."""
+"""A replica set of real server processes that the test initiates and reconfigures itself."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Client = MongoClient[dict[str, Any]]
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports that are free now; a member's address must be known before it starts."""
+    """Return currently free ports, because a member's address must be known before it starts."""
     sockets = [socket.socket() for _ in range(count)]
     try:
         for one in sockets:
@@ -30,12 +30,11 @@ def free_ports(count: int) -> list[int]:
 
 
 class Replicas:
-    """Members of one replica set.
+    """The members of one replica set.
 
     Attributes:
-        members: The processes.
+        members: The server processes.
         hosts: Their addresses.
-
     """
 
     def __init__(self, folder: Path, count: int, *flags: str, role: str = "shardsvr") -> None:
@@ -49,7 +48,7 @@ class Replicas:
             self.describe()
 
     def describe(self) -> int:
-        """Add a member that is not started; return its number."""
+        """Add a member without starting it, and return its index."""
         number = len(self.members)
         port = free_ports(1)[0]
         path = self.folder / f"m{number}"
@@ -60,16 +59,16 @@ class Replicas:
 
     @property
     def uri(self) -> str:
-        """Connection string of the whole set."""
+        """The connection string of the replica set."""
         return f"mongodb://{','.join(self.hosts)}/?replicaSet=rs0"
 
     def start(self) -> None:
-        """Start all processes, beside each other."""
+        """Start all members in parallel."""
         with ThreadPoolExecutor() as pool:
             list(pool.map(Server.start, self.members))
 
     def direct(self, number: int, **options: Any) -> Client:
-        """Connect to one member alone."""
+        """Open a direct connection to one member."""
         client: Client = MongoClient(
             self.hosts[number], directConnection=True, serverSelectionTimeoutMS=2000, **options
         )
@@ -77,13 +76,12 @@ class Replicas:
         return client
 
     def client(self, **options: Any) -> Client:
-        """Connect to the set."""
         client: Client = MongoClient(self.uri, **options)
         self._clients.append(client)
         return client
 
     def configuration(self, count: int | None = None) -> dict[str, Any]:
-        """Return the configuration of the first members."""
+        """Return a replica set configuration with the first `count` members."""
         hosts = self.hosts[: count or len(self.hosts)]
         rows = [{"_id": number, "host": host} for number, host in enumerate(hosts)]
         document: dict[str, Any] = {"_id": "rs0", "members": rows}
@@ -92,12 +90,12 @@ class Replicas:
         return document
 
     def initiate(self, count: int | None = None) -> None:
-        """Found the set and wait for its primary."""
+        """Initiate the replica set and wait for a primary."""
         self.direct(0).admin.command("replSetInitiate", self.configuration(count))
         self.primary()
 
     def primary(self) -> int:
-        """Wait for a primary; return its number."""
+        """Wait for a primary and return its index."""
         return wait_until(self._find_primary) - 1
 
     def _find_primary(self) -> int:
@@ -115,7 +113,7 @@ class Replicas:
         return 0
 
     def settled(self) -> bool:
-        """Whether all running members have applied the same log."""
+        """Return whether all running members have applied and committed the same log."""
         times = set()
         for number, member in enumerate(self.members):
             if member.process is None or member.process.poll() is not None:
@@ -130,7 +128,6 @@ class Replicas:
         return len(times) == 1 and all(a == b for a, b in times)
 
     def close(self) -> None:
-        """Stop all."""
         for client in self._clients:
             client.close()
         for member in self.members:

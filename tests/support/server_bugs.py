@@ -1,8 +1,8 @@
-"""Bugs of servers, as their logs tell of them: no test passes that has shown one.
+"""Scans server logs for internal errors, so that a test cannot pass while a server hits a bug.
 
-A server answers a bug of its own with InternalError (code 1) and writes where it arose. Many tests
-expect an error of some kind, or look at no answer, and would not notice: so the logs of all servers
-that run are read when a test has ended.
+A server answers an unexpected exception with InternalError (1) and logs its origin. Many tests
+expect some error or ignore the reply, and would not notice. The logs of all running servers are
+therefore checked after each test.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from pathlib import Path
 _BUG = re.compile(
     rb'.*"id":(?:20883|23000),.*|(?:Task exception was never retrieved|Traceback \(most recent).*'
 )
-"""Lines about a handler's bug, and what Python writes of tasks that end with an error."""
+"""Matches a handler's internal error, an unretrieved task exception, or a traceback."""
 _SHOWN_BYTES = 4000
 
 
 class Logs:
-    """The logs of the servers that run, or ran until a moment ago."""
+    """The logs of the servers that are running or have exited since the last check."""
 
     def __init__(self) -> None:
         self._watched: dict[Path, Callable[[], bool]] = {}
         self._read: dict[Path, int] = {}
 
     def watch(self, files: Path, is_running: Callable[[], bool]) -> None:
-        """Read these files, whose name may be a pattern, for as long as a server writes them."""
+        """Watch the files that match a path or glob pattern, until `is_running` returns false."""
         self._watched[files] = is_running
 
     def bugs(self) -> list[str]:
-        """Return what has been written about bugs since the last call."""
+        """Return the internal errors logged since the previous call."""
         found = []
         for files, is_running in list(self._watched.items()):
             ended = not is_running()
@@ -45,7 +45,7 @@ class Logs:
         if size == start:
             return []
         with path.open("rb") as file:
-            file.seek(start if start < size else 0)  # a rotated one begins anew
+            file.seek(start if start < size else 0)  # a rotated log starts at 0
             text = file.read()
         self._read[path] = size
         return [

@@ -1,4 +1,4 @@
-"""Starting PSDB as processes, for tests that speak to it over real sockets."""
+"""A `psdb` server process and a raw wire protocol client, for tests that use real sockets."""
 
 from __future__ import annotations
 
@@ -24,38 +24,37 @@ STOP_SECONDS_MAX = 20
 
 
 class RawClient:
-    """One socket that sends commands exactly as given, without a driver's additions."""
+    """A connection that sends commands exactly as given, without a driver's additions."""
 
-    def __init__(self, address: tuple[str, int], patience_seconds: float = 10) -> None:
-        self._socket = socket.create_connection(address, patience_seconds)
+    def __init__(self, address: tuple[str, int], timeout_seconds: float = 10) -> None:
+        self._socket = socket.create_connection(address, timeout_seconds)
 
     def command(self, document: dict[str, Any]) -> dict[str, Any]:
-        """Send a command (with `$db`) and return the reply, ok or not."""
+        """Send a command (which must include `$db`) and return the reply, even an error."""
         return bson.decode(self.reply_to(document))
 
     def claim(self) -> None:
-        """Claim to be a server of the cluster, which is enough where there is no key."""
+        """Identify as an internal client. A cluster without a key file accepts this."""
         version = {"minWireVersion": 0, "maxWireVersion": 25}
         assert self.command({"hello": 1, "internalClient": version, "$db": "admin"})["ok"] == 1
 
     def send(self, document: dict[str, Any]) -> None:
-        """Send a command and leave its reply alone."""
+        """Send a command without reading the reply."""
         body = bson.encode(document)
         header = struct.pack("<iiiiIB", 21 + len(body), 1, 0, 2013, 0, 0)
         self._socket.sendall(header + body)
 
     def exchange(self, message: bytes) -> dict[str, Any]:
-        """Send bytes as they are; return the reply."""
+        """Send a raw message and return the decoded reply."""
         self._socket.sendall(message)
         size = struct.unpack("<i", self._read(4))[0]
         return bson.decode(self._read(size - 4)[17:])
 
     def close(self) -> None:
-        """Go away."""
         self._socket.close()
 
     def reply_to(self, document: dict[str, Any]) -> bytes:
-        """Send a command and return the bytes of the reply's body."""
+        """Send a command and return the undecoded body of the reply."""
         self.send(document)
         size = struct.unpack("<i", self._read(4))[0]
         return self._read(size - 4)[17:]
@@ -70,16 +69,14 @@ class RawClient:
 
 
 class Server:
-    """A running `psdb` process.
+    """A `psdb` process. As a context manager, it is started and stopped.
 
     Attributes:
-        port: Where it listens.
-        uri: Its connection string.
-        dbpath: Its data.
-        tree: The work tree whose program it is; one of its own environment unless it is this one.
-        program: What Python runs.
-        open_files_max: Its limit of open files, None for that of the tests.
-
+        port: The port to listen on. After `start`, the actual port.
+        dbpath: The data directory. The log file is next to it.
+        tree: The checkout to run. Another checkout uses its own `.venv`.
+        program: The interpreter's arguments before those of `psdb`.
+        open_files_max: The limit on open files, or None to inherit it.
     """
 
     program: tuple[str, ...] = PSDB
@@ -97,7 +94,7 @@ class Server:
 
     @classmethod
     def up(cls, dbpath: Path, *flags: str, port: int = 0, tree: Path = ROOT) -> Self:
-        """Describe a default cluster; `with` starts it."""
+        """Return a server for the default cluster (`psdb up`), not yet started."""
         return cls(["up", "--dbpath", str(dbpath), *flags], dbpath, port, tree)
 
     @property
@@ -136,13 +133,13 @@ class Server:
         raise AssertionError(f"psdb did not listen within {START_SECONDS_MAX} s:\n{text[-3000:]}")
 
     def kill(self) -> None:
-        """End the process as a crash does (SIGKILL)."""
+        """Kill the process with SIGKILL, to simulate a crash."""
         assert self.process is not None
         self.process.kill()
         self.process.wait()
 
     def stop(self) -> int:
-        """End the process cleanly (SIGTERM); return its exit code."""
+        """Shut the process down with SIGTERM and return its exit code."""
         assert self.process is not None
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGTERM)
@@ -154,13 +151,12 @@ class Server:
             raise AssertionError("psdb did not stop on SIGTERM") from None
 
     def resident_bytes(self) -> int:
-        """Resident memory of the process."""
         assert self.process is not None
         text = Path(f"/proc/{self.process.pid}/statm").read_text(encoding="ascii")
         return int(text.split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def log_text(self) -> str:
-        """Everything the process wrote."""
+        """Return the combined stdout and stderr of all runs."""
         return self.log_path.read_text(encoding="utf-8", errors="replace")
 
     def __enter__(self) -> Self:

@@ -1,16 +1,16 @@
-"""A simulated disk in memory that forgets what was not synced, fails, fills, hangs and lies.
+"""A simulated in-memory disk with fault injection: lost writes, I/O errors, ENOSPC and hangs.
 
-What it models, and what a real disk may do after a power cut:
+It models what a real disk may do in a power failure:
 
-- bytes written but not `fdatasync`ed may be gone, torn at any byte, or zero in places
-  (pages reach the platter in any order); blanks that they went over may still be there;
-- a truncation not synced may be undone;
-- names (create, rename, remove) not made durable by `fsync_dir` may be kept or lost, each on
-  its own; a rename happens whole or not at all;
-- after a failed `fdatasync` the unsynced bytes are never written, even if a later sync succeeds.
+- Bytes written without `fdatasync` may be lost, torn at any byte, or partly zero, because pages
+  reach the disk in any order. Padding that they overwrote may reappear.
+- An unsynced truncation may be undone.
+- Directory changes (create, rename, remove) without `fsync_dir` are kept or lost independently of
+  each other. A rename is atomic.
+- After a failed `fdatasync`, the unsynced bytes are never written, even if a later sync succeeds.
 
-`crash(rng)` draws one possible state; the disk itself goes on unharmed, so that one run can be
-cut at many points. Nothing here starts a thread: `submit` runs the work by a timer of the loop.
+`crash(rng)` returns one possible state and leaves the disk unchanged, so one run can be tested at
+many crash points. No threads are used: `submit` runs its work from an event loop timer.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 Fault = Callable[[str, str], None]
-"""Called with (operation, path) before each operation; raises OSError to make it fail."""
+"""A hook called with (operation, path) before each operation. It raises OSError to fail it."""
 
 _SECTOR_BYTES = 64
-"""Unit of reordering: much smaller than real ones, so that small files are torn as well."""
+"""The unit of write reordering. It is smaller than a real sector, so small files tear too."""
 
 
 class _Inode:
-    """A file's bytes now, and those that survive a power cut."""
+    """A file's current bytes, and the bytes that survive a power failure."""
 
     __slots__ = ("data", "durable", "low")
 
     def __init__(self, data: bytes = b"") -> None:
         self.data = bytearray(data)
         self.durable = bytearray(data)
-        self.low: int | None = None  # first byte that may differ from the durable ones
+        self.low: int | None = None  # the first offset that may differ from `durable`
 
     def touch(self, offset: int) -> None:
         self.low = offset if self.low is None else min(self.low, offset)
@@ -81,16 +81,16 @@ class SimFile:
         self._path = path
         self._inode = inode
         self._closed = False
-        self._blanks = 0
+        self._padding = 0
 
     def write(self, data: bytes) -> None:
         self._check()
         self._disk.note("write", self._path, len(data))
-        at, over = len(self._inode.data) - self._blanks, min(self._blanks, len(data))
+        at, over = len(self._inode.data) - self._padding, min(self._padding, len(data))
         room = over + self._disk.take_room(len(data) - over)
         self._inode.touch(at)
         self._inode.data[at : at + over] = data[:room]
-        self._blanks -= over
+        self._padding -= over
         if room < len(data):
             raise OSError(errno.ENOSPC, "No space left on device", self._path)
 
@@ -100,7 +100,7 @@ class SimFile:
         count = self._disk.take_room(max(0, size_bytes - len(self._inode.data)))
         self._inode.touch(len(self._inode.data))
         self._inode.data += b" " * count
-        self._blanks += count
+        self._padding += count
 
     def fdatasync(self) -> None:
         self._check()
@@ -116,7 +116,7 @@ class SimFile:
     def truncate(self, size_bytes: int) -> None:
         self._check()
         self._disk.note("truncate", self._path, size_bytes)
-        self._blanks = 0
+        self._padding = 0
         if size_bytes < len(self._inode.data):
             self._inode.touch(size_bytes)
             del self._inode.data[size_bytes:]
@@ -140,18 +140,17 @@ class SimFile:
 
 
 class SimDisk:
-    """`psdb_world.ports.Disk` in memory.
+    """An in-memory implementation of `psdb_world.ports.Disk`.
 
     Attributes:
-        trace: Every operation that changes the disk, as (operation, path, size or None).
-        before: Called with (operation, path) before each of them; may raise OSError.
-        on_read: Called with (path, size) before an open file is read; may raise OSError.
-        lies: Tells whether a sync of this path shall do nothing and report success.
-        room_bytes: How many more bytes may be written before the disk is full; None: endless.
-        delay_seconds: Longest time a submitted work waits.
-        sync_seconds: What each sync of a submitted work adds to its time.
-        dead: The process was killed.
-
+        trace: Every operation that changed the disk, as (operation, path, size or None).
+        before: Called with (operation, path) before each such operation. May raise OSError.
+        on_read: Called with (path, size) before an open file is read. May raise OSError.
+        lies: Returns whether a sync of this path reports success without doing anything.
+        room_bytes: The free space, or None for unlimited.
+        delay_seconds: The maximum time that submitted work waits before it runs.
+        sync_seconds: The time that each sync adds to submitted work.
+        dead: Whether the process that uses this disk was killed.
     """
 
     def __init__(self, seed: int = 0) -> None:
@@ -165,7 +164,7 @@ class SimDisk:
         self._syncs = 0
         self.hung: dict[str, bool] = {}
         self._random = random.Random(seed)
-        self._names: dict[str, _Inode | None] = {"/": None}  # None is a folder
+        self._names: dict[str, _Inode | None] = {"/": None}  # None is a directory
         self._durable: dict[str, _Inode | None] = {"/": None}
         self._pending: list[tuple[str, str, str, _Inode | None]] = []
         self._locks: dict[str, bool] = {}
@@ -177,7 +176,7 @@ class SimDisk:
     # -- faults --------------------------------------------------------------------------------
 
     def note(self, operation: str, path: str, size: int | None = None) -> None:
-        """Record an operation and let the fault hook have its say first."""
+        """Call the fault hook, then record the operation."""
         if self.before is not None:
             self.before(operation, path)
         self._syncs += operation in {"fdatasync", "fsync_dir"}
@@ -196,7 +195,7 @@ class SimDisk:
         self.before = fault
 
     def take_room(self, size: int) -> int:
-        """Return how many of `size` bytes fit on the disk."""
+        """Allocate up to `size` bytes and return how many fit."""
         if self.room_bytes is None:
             return size
         room = min(size, self.room_bytes)
@@ -204,7 +203,7 @@ class SimDisk:
         return room
 
     def crash(self, rng: random.Random) -> SimDisk:
-        """Return a disk as it may look after a power cut now."""
+        """Return a possible state of the disk after a power failure at this moment."""
         names = dict(self._durable)
         for operation, source, target, inode in self._pending:
             if rng.random() < 0.5:
@@ -212,9 +211,9 @@ class SimDisk:
         return self._image(names, lambda inode: inode.after_crash(rng))
 
     def kill(self) -> SimDisk:
-        """Return the disk as the next process finds it; this object is dead from now on.
+        """Simulate a process kill, and return the disk as the next process sees it.
 
-        What was written is there but is no more durable than it was.
+        Unsynced writes stay visible but not durable. This object stops running work.
         """
         successor = SimDisk(self._random.getrandbits(32))
         successor._names, successor._durable = self._names, self._durable
@@ -226,9 +225,10 @@ class SimDisk:
         return successor
 
     def kill_at(self, nth: int) -> list[SimDisk]:
-        """Kill the process before the nth operation from now; return where its successor appears.
+        """Kill the process before the nth operation from now.
 
-        The list is empty until then. The operation and all later ones of this process fail.
+        That operation and all later ones fail. Returns a list to which the kill appends the
+        successor disk.
         """
         successors: list[SimDisk] = []
         earlier = self.before
@@ -248,7 +248,7 @@ class SimDisk:
         return successors
 
     def copy(self) -> SimDisk:
-        """Return a disk with all that was written, synced or not (a process killed)."""
+        """Return a disk on which every write so far, synced or not, is durable."""
         return self._image(self._names, lambda inode: _Inode(bytes(inode.data)))
 
     def _image(self, names: dict[str, _Inode | None], make: Callable[[_Inode], _Inode]) -> SimDisk:
@@ -260,11 +260,11 @@ class SimDisk:
         image._durable = dict(image._names)
         return image
 
-    # -- the port ------------------------------------------------------------------------------
+    # -- the Disk interface --------------------------------------------------------------------
 
     def open(self, path: str) -> SimFile:
         if path not in self._names:
-            self._need_folder(path)
+            self._require_parent(path)
             self.note("create", path)
             self._change("create", path, path, _Inode())
         inode = self._names[path]
@@ -330,7 +330,7 @@ class SimDisk:
         self._pending = kept
 
     def space(self, path: str) -> tuple[int, int]:
-        """Tell of an empty disk of one terabyte."""
+        """Report an empty disk of one terabyte."""
         return 0, 2**40
 
     def refresh(self, path: str) -> None:
@@ -354,10 +354,10 @@ class SimDisk:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         if self.dead:
-            return future  # never done: its process is gone
+            return future  # never completes, because the process was killed
 
         def run() -> Callable[[], None]:
-            """Do the work; return what tells its result."""
+            """Run the work and return a callback that delivers its result."""
             try:
                 result = work()
             except BaseException as error:
@@ -374,7 +374,7 @@ class SimDisk:
     durable = True
 
     def is_quick(self, thread: str) -> bool:
-        """Every second time, so that both ways of writing are simulated."""
+        """Return true half the time when idle, to exercise both inline and threaded writes."""
         busy = self.dead or self.hung.get(thread) or self._jobs.get(thread)
         idle = not busy and not self.sync_seconds
         return idle and self._random.random() < 0.5
@@ -390,12 +390,12 @@ class SimDisk:
         return True
 
     def release(self, thread: str) -> None:
-        """Let a thread that was hung by `hung[thread] = True` go on."""
+        """Resume a thread that was stalled with `hung[thread] = True`."""
         self.hung[thread] = False
         if self._jobs.get(thread):
             self._later(asyncio.get_running_loop(), thread)
 
-    # -- insides -------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _later(self, loop: asyncio.AbstractEventLoop, thread: str) -> None:
         loop.call_later(self._random.random() * self.delay_seconds, self._next, loop, thread)
@@ -405,22 +405,24 @@ class SimDisk:
             return
         jobs = self._jobs[thread]
         if not jobs:
-            return  # released before its hanging was noticed: another timer did the work
+            return  # released before the stall took effect, so another timer ran the work
         if thread in self._syncing:
             return
         before = self._syncs
-        tell = jobs[0]()
+        deliver = jobs[0]()
         seconds = (self._syncs - before) * self.sync_seconds
         if seconds:
             self._syncing[thread] = True
-            loop.call_later(seconds, self._done, loop, thread, tell)
+            loop.call_later(seconds, self._done, loop, thread, deliver)
         else:
-            self._done(loop, thread, tell)
+            self._done(loop, thread, deliver)
 
-    def _done(self, loop: asyncio.AbstractEventLoop, thread: str, tell: Callable[[], None]) -> None:
+    def _done(
+        self, loop: asyncio.AbstractEventLoop, thread: str, deliver: Callable[[], None]
+    ) -> None:
         if self._syncing.pop(thread, False) and self.dead:
             return
-        tell()
+        deliver()
         jobs = self._jobs[thread]
         jobs.popleft()
         if jobs:
@@ -432,7 +434,7 @@ class SimDisk:
             raise FileNotFoundError(errno.ENOENT, "No such file or directory", path)
         return inode
 
-    def _need_folder(self, path: str) -> None:
+    def _require_parent(self, path: str) -> None:
         if self._names.get(posixpath.dirname(path), 0) is not None:
             raise FileNotFoundError(errno.ENOENT, "No such directory", path)
 
@@ -441,16 +443,16 @@ class SimDisk:
         self._pending.append((operation, source, target, inode))
 
     def put(self, path: str, data: bytes) -> None:
-        """Set a file's durable content from outside (tests that damage files)."""
+        """Set a file's durable content directly, for tests that corrupt files."""
         self._names[path] = self._durable[path] = _Inode(data)
 
     def load(self, files: dict[str, bytes]) -> None:
-        """Put files and the folders they are in on the disk, all durable."""
+        """Create durable files and their parent directories."""
         for path, data in files.items():
-            folder = posixpath.dirname(path)
-            while folder not in self._names:
-                self._names[folder] = self._durable[folder] = None
-                folder = posixpath.dirname(folder)
+            directory = posixpath.dirname(path)
+            while directory not in self._names:
+                self._names[directory] = self._durable[directory] = None
+                directory = posixpath.dirname(directory)
             self.put(path, data)
 
     def files(self) -> dict[str, bytes]:

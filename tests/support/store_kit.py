@@ -1,4 +1,4 @@
-"""What the store's tests share: a loop in virtual time, a simulated world, small helpers."""
+"""Helpers for storage engine tests: a virtual-time event loop and consistency checks."""
 
 from __future__ import annotations
 
@@ -24,23 +24,23 @@ DBPATH = "/db"
 
 
 class _NoSelector:
-    """A selector without sockets: waiting moves the clock."""
+    """A selector without sockets. Instead of blocking, it advances the clock."""
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
 
     def select(self, timeout: float | None) -> list[Any]:
         if timeout is None:
-            raise AssertionError("every task waits for something that will not happen")
+            raise AssertionError("deadlock: no task is runnable and no timer is set")
         self._loop.now += timeout
         return []
 
     def close(self) -> None:
-        """Nothing is open."""
+        """There are no descriptors to close."""
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """An event loop whose time passes only when there is nothing to do."""
+    """An event loop whose clock advances only when no task is runnable."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -52,14 +52,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return self.now
 
     def _process_events(self, event_list: list[Any]) -> None:
-        """There are no events."""
+        """There are no I/O events."""
 
     def _write_to_self(self) -> None:
-        """There is nobody to wake."""
+        """The loop never blocks, so it needs no wakeup."""
 
 
 class SimClock:
-    """Wall and monotonic time of a virtual loop."""
+    """The wall clock and monotonic clock of a `VirtualLoop`."""
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
@@ -81,24 +81,24 @@ def run(scenario: Callable[[World], Coroutine[Any, Any, T]], disk: SimDisk, seed
     finally:
         for task in asyncio.all_tasks(loop):
             task.cancel()
-        loop.set_exception_handler(_tell_unless_abandoned)
+        loop.set_exception_handler(_ignore_pending_tasks)
         loop.close()
 
 
-def _tell_unless_abandoned(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Tasks get no turn after their scenario, as in a killed process: they might write."""
+def _ignore_pending_tasks(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Ignore pending tasks. As in a killed process, they must not run again: they might write."""
     if context["message"] != "Task was destroyed but it is pending!":
         loop.default_exception_handler(context)
 
 
 async def open_engine(world: World, **options: Any) -> Engine:
-    """Open the store at `DBPATH` with small, quick settings."""
+    """Open the store at `DBPATH` with small thresholds and no background work."""
     settings: dict[str, Any] = {"background": False, "compact_garbage_bytes": 200, **options}
     return await Engine.open(world, DBPATH, options=StoreOptions(**settings))
 
 
 async def put(engine: Engine, c: Collection, *docs: Document) -> int:
-    """Insert documents in one unit and wait for the commit; return the entry's index."""
+    """Insert documents in one write unit, wait for the commit, and return the log index."""
     with engine.unit() as unit:
         for doc in docs:
             unit.insert(c, encode(doc), doc)
@@ -123,10 +123,10 @@ def results_of(engine: Engine) -> dict[SessionId, tuple[int, dict[int, Document]
 
 
 def state_of(engine: Engine) -> State:
-    """Return everything a store holds.
+    """Return the store's logical contents in a comparable form.
 
-    Per namespace options, indexes, raw documents by rid; the sessions of retryable writes; what is
-    prepared.
+    This covers the options, indexes and raw documents of each namespace, the sessions of retryable
+    writes, and the prepared transactions.
     """
     state: State = {}
     if engine.sessions:
@@ -156,9 +156,10 @@ def state_of(engine: Engine) -> State:
 
 
 def check_consistent(engine: Engine) -> None:
-    """Assert that indexes, counters and tables agree with the records.
+    """Assert that indexes, counters and lookup tables agree with the records.
 
-    `local` is left out: what a replica-set member shows there it shows under keys of its own.
+    `local` is skipped, because a replica set member presents its collections there under other
+    keys.
     """
     for db in engine.databases():
         for c in [] if db == "local" else engine.collections(db):
@@ -172,9 +173,9 @@ def check_consistent(engine: Engine) -> None:
 
 
 def check_lines(disk: SimDisk, *, running: bool = False) -> None:
-    """Assert that every line of every file is JSON on its own.
+    """Assert that every line of every file is a JSON object.
 
-    Only the newest segment of a store that is running may end in blanks.
+    Only the newest journal segment of a running store may end in padding.
     """
     files = disk.files()
     if running:

@@ -1,7 +1,7 @@
-"""Hypothesis strategies for BSON values and documents, shared by all tests.
+"""Hypothesis strategies for BSON values and documents.
 
-`bson_values()` draws from every type of `psdb_base.values`, edge cases far more often than chance
-would; `plain_values()` leaves out what Extended JSON cannot say.
+`bson_values()` covers every type of `psdb_base.values` and favors edge cases. `plain_values()`
+omits the values that Extended JSON cannot represent exactly.
 """
 
 from __future__ import annotations
@@ -56,12 +56,12 @@ def _fits_int32(value: int) -> bool:
 
 
 def texts(max_size: int = 12) -> st.SearchStrategy[str]:
-    """Strings: mostly short ASCII, sometimes any characters, NUL included."""
+    """Strings: mostly short ASCII, sometimes arbitrary characters including NUL."""
     return st.text("ab.$0\x00\x01é€😀", max_size=4) | st.text(max_size=max_size)
 
 
 def names() -> st.SearchStrategy[str]:
-    """Field names: few different ones, `$` and `.` and the empty name among them."""
+    """Field names from a small set that includes `$`, `.` and the empty name, or arbitrary text."""
     return st.sampled_from(
         ["a", "b", "_id", "", "0", "1", "a.b", "$x", "$oid", "$ref", "$id", "é"]
     ) | (st.text(max_size=6).filter(lambda text: "\0" not in text))
@@ -73,13 +73,13 @@ def plain_names() -> st.SearchStrategy[str]:
 
 
 def ints() -> st.SearchStrategy[int]:
-    """Both integer types: `int` within 32 bits, `Int64` anywhere."""
+    """Both integer types: `int` within 32 bits, and `Int64` over its whole range."""
     anywhere = st.sampled_from(_EDGE_INTS) | st.integers(*INT64)
     return st.integers(-3, 3) | st.integers(*INT32) | anywhere.map(Int64)
 
 
 def finite_floats() -> st.SearchStrategy[float]:
-    """Doubles that are numbers, integral ones and neighbours of 2^53 among them."""
+    """Finite doubles, including integral values and the neighbors of 2^53."""
     return (
         st.sampled_from(_EDGE_FLOATS)
         | st.integers(-3, 3).map(float)
@@ -88,14 +88,14 @@ def finite_floats() -> st.SearchStrategy[float]:
 
 
 def floats() -> st.SearchStrategy[float]:
-    """All doubles: any NaN payload, infinities."""
+    """All doubles, including infinities and any NaN payload."""
     bits = st.binary(min_size=8, max_size=8).map(lambda raw: struct.unpack("<d", raw)[0])
     special = st.sampled_from([float("inf"), float("-inf"), float("nan")])
     return finite_floats() | special | bits
 
 
 def decimals() -> st.SearchStrategy[Decimal128]:
-    """Decimals with bits that text can say."""
+    """Decimals whose bit pattern survives a round trip through text."""
     built = st.builds(
         lambda coefficient, exponent: Decimal128(f"{coefficient}E{exponent}"),
         st.integers(-(10**34) + 1, 10**34 - 1) | st.integers(-20, 20),
@@ -105,22 +105,21 @@ def decimals() -> st.SearchStrategy[Decimal128]:
 
 
 def any_decimals() -> st.SearchStrategy[Decimal128]:
-    """Decimals of any 128 bits."""
+    """Decimals with any 128-bit pattern."""
     return decimals() | st.binary(min_size=16, max_size=16).map(Decimal128.from_bid)
 
 
 def numbers() -> st.SearchStrategy[Any]:
-    """All four kinds of numbers."""
+    """All four numeric types."""
     return ints() | floats() | any_decimals()
 
 
 def object_ids() -> st.SearchStrategy[ObjectId]:
-    """Any ObjectIds."""
     return st.binary(min_size=12, max_size=12).map(ObjectId)
 
 
 def dates() -> st.SearchStrategy[DatetimeMS]:
-    """Dates over the whole range, often where years have four digits."""
+    """Dates over the whole range, biased toward four-digit years."""
     return (st.integers(-1, 253_402_300_800_000) | st.integers(*INT64)).map(DatetimeMS)
 
 
@@ -131,7 +130,7 @@ def binaries() -> st.SearchStrategy[bytes]:
 
 
 def regexes() -> st.SearchStrategy[Any]:
-    """`bson.Regex` with options in order."""
+    """`bson.Regex` values with sorted options."""
     options = st.lists(st.sampled_from("ilmsux"), unique=True).map(sorted).map("".join)
     return st.builds(make_regex, _cstrings(), options)
 
@@ -145,7 +144,7 @@ def _timestamps() -> st.SearchStrategy[Timestamp]:
 
 
 def plain_scalars() -> st.SearchStrategy[Any]:
-    """Values that are no containers and that a readable line says exactly."""
+    """Scalars that the readable JSON format represents exactly."""
     return st.one_of(
         st.none(), st.booleans(), ints(), finite_floats(), texts(), object_ids(), dates(),
         decimals(), binaries(), regexes(), _timestamps(), texts().map(Code),
@@ -154,7 +153,7 @@ def plain_scalars() -> st.SearchStrategy[Any]:
 
 
 def rare_scalars() -> st.SearchStrategy[Any]:
-    """What needs the exact codec or the exact form of a line."""
+    """Scalars that require the exact codec or the exact line format."""
     raw_options = st.text("gixzé", max_size=4).filter(lambda text: text not in {"", "i", "ix", "x"})
     return st.one_of(
         floats(), any_decimals(), st.just(UNDEFINED), texts().map(Symbol),
@@ -180,15 +179,14 @@ def bson_values() -> st.SearchStrategy[Any]:
 
 
 def bson_documents(max_size: int = 6) -> st.SearchStrategy[dict[str, Any]]:
-    """Documents of any values."""
     return st.dictionaries(names(), bson_values(), max_size=max_size)
 
 
 def plain_values() -> st.SearchStrategy[Any]:
-    """Values of which every document has a readable line."""
+    """Values that the readable JSON format represents exactly."""
     return _nested(plain_scalars(), plain_names())
 
 
 def plain_documents(max_size: int = 6) -> st.SearchStrategy[dict[str, Any]]:
-    """Documents that `bson_codec.is_plain` calls plain."""
+    """Documents for which `bson_codec.is_plain` is true."""
     return st.dictionaries(plain_names(), plain_values(), max_size=max_size)

@@ -1,4 +1,4 @@
-"""Rows of update cases and how they are run."""
+"""Table-driven tests of update operators."""
 
 from __future__ import annotations
 
@@ -25,27 +25,25 @@ NEW_ID = ObjectId(b"\x01" * 12)
 
 @dataclass(frozen=True)
 class Fails:
-    """An expected error: its code and, where it is known, its message (or how it begins)."""
+    """An expected error: its code and, if known, a prefix of its message."""
 
     code: int
     message: str = ""
 
 
 SAME: Any = object()
-"""The update changes nothing, and says so by returning the same object."""
+"""The expected result of a no-op update, which must return the same object."""
 
 
 @dataclass(frozen=True)
 class Case:
-    """One row: `update` applied to `doc` gives `expected`.
+    """One case: applying `update` to `doc` gives `expected`.
 
     Args:
-        page: The page of MongoDB's manual that the behaviour stands on.
-        doc: The stored document; for an upsert, the filter.
-        update: The update.
+        page: The page of MongoDB's manual that specifies the behavior.
+        doc: The stored document, or the filter of an upsert.
         expected: The new document, `SAME`, or `Fails`.
-        options: `array_filters`, `constants` for compiling, `position`, `is_insert`, `upsert`.
-
+        options: `array_filters`, `constants`, `position`, `is_insert` and `upsert`.
     """
 
     page: str
@@ -74,7 +72,7 @@ def run(one: Case) -> Document:
 
 
 def check(one: Case) -> None:
-    """Run a case and compare: type, value and order of fields all count."""
+    """Run a case and compare types, values and field order."""
     before = copy.deepcopy([one.doc, one.update])
     if isinstance(one.expected, Fails):
         with pytest.raises(MongoError) as caught:

@@ -1,4 +1,4 @@
-"""Messages that only clients send."""
+"""Builders for wire protocol messages that only clients send."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import struct
 
 
 def build_op_query(request_id: int, collection: str, query: bytes) -> bytes:
-    """Make an OP_QUERY for one document, as drivers open a connection with."""
+    """Build a single-document OP_QUERY, as drivers send for the initial handshake."""
     name = collection.encode() + b"\0"
     length = 20 + len(name) + 8 + len(query)
     head = struct.pack("<iiiii", length, request_id, 0, 2004, 0)

@@ -1,4 +1,4 @@
-"""Deployments of `psdb.testing` that the tests of a module share; each leaves them whole."""
+"""`psdb.testing` deployments shared within a module. Tests must end the faults they inject."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T", ReplicaSet, ShardedCluster, Standalone)
 
 
 def watched(deployment: T) -> T:
-    """Have a test fail that makes one of its servers log a bug."""
+    """Check the deployment's logs for internal errors after each test."""
     folder = Path(deployment._running["folder"])
     LOGS.watch(folder / "*.log", folder.exists)
     return deployment

@@ -1,4 +1,4 @@
-"""Servers that ask who their clients are, each with an administrator."""
+"""Servers that require authentication, each with an administrator account."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from support.servers import Server
 
 
 def logged_in(server: Server, user: str, source: str = "admin") -> MongoClient[dict[str, Any]]:
-    """Connect as a user, whose password is always `p`."""
+    """Connect as a user. Every test user has the password `p`."""
     return MongoClient(
         server.uri,
         username=user,
@@ -27,7 +27,7 @@ def logged_in(server: Server, user: str, source: str = "admin") -> MongoClient[d
 def guarded(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Server]:
-    """Give a router with its cluster, then a member, both with `--auth`."""
+    """A default cluster or a single member, started with `--auth`."""
     dbpath = tmp_path_factory.mktemp("guarded") / "data"
     with Server([request.param, "--auth", "--dbpath", str(dbpath)], dbpath) as running:
         with MongoClient(running.uri, directConnection=True) as client:

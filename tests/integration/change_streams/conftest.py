@@ -1,4 +1,4 @@
-"""What the tests of change streams share."""
+"""A client of the shared server, and a private database for each change stream test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A database of its own for every test, on the server that all tests of a run share."""
+"""A private database for each test, on servers that all tests of a worker share."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def client(server: Server) -> Iterator[MongoClient[dict[str, Any]]]:
 
 @pytest.fixture(scope="session")
 def member_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """Give a shard's member without a router before it, one for all tests of a run."""
+    """A shared shard server that clients reach directly, without a router."""
     dbpath = tmp_path_factory.mktemp("member") / "data"
     with Server(["shardsvr", "--dbpath", str(dbpath)], dbpath) as running:
         yield running
@@ -50,7 +50,7 @@ def db(
 def own_database(
     client: MongoClient[dict[str, Any]], request: pytest.FixtureRequest
 ) -> Iterator[Database[dict[str, Any]]]:
-    """Give a test a database of its own, empty before and gone after."""
+    """Yield a database named after the test, and drop it before and after."""
     name = "cmd_" + re.sub(r"\W", "_", request.node.name)[:50]
     client.drop_database(name)
     yield client[name]

@@ -1,4 +1,4 @@
-"""Clusters of several shards in one process."""
+"""Clusters with several shards that run in a single server process."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ HERE = Path(__file__).resolve().parent
 
 
 class Sharded:
-    """A running cluster with clients of its routers."""
+    """A running cluster and one client per router."""
 
     def __init__(self, dbpath: Path, shards: int, routers: int) -> None:
         log = dbpath.parent / f"{dbpath.name}.log"
@@ -45,7 +45,7 @@ class Sharded:
 
 @pytest.fixture(scope="session")
 def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sharded]:
-    """Three shards and two routers, for all tests of this folder."""
+    """Three shards and two routers, shared by the tests of this directory."""
     cluster = Sharded(tmp_path_factory.mktemp("sharded") / "data", 3, 2)
     cluster.client.admin.command("balancerStop")
     yield cluster
@@ -54,7 +54,7 @@ def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sharded]:
 
 @pytest.fixture(autouse=True)
 def new_sessions(request: pytest.FixtureRequest) -> None:
-    """Empty the clients' pools: a session whose writes a test has numbered itself is spoiled."""
+    """Discard pooled sessions, which a test can invalidate by choosing its own `txnNumber`."""
     if "sharded" in request.fixturenames:
         for client in request.getfixturevalue("sharded").clients:
             client._topology.pop_all_sessions()
@@ -67,7 +67,7 @@ def client(sharded: Sharded) -> pymongo.MongoClient:
 
 @pytest.fixture
 def db(sharded: Sharded, request: pytest.FixtureRequest) -> Iterator[pymongo.database.Database]:
-    """A database of the test's own."""
+    """A database that is private to the test."""
     name = request.node.name.replace("[", "_").replace("]", "").replace(".", "_")[:50]
     yield sharded.client[name]
     sharded.client.drop_database(name)

@@ -1,4 +1,4 @@
-"""Fixtures and the summary of the drivers' specification tests."""
+"""Fixtures and the result summary for the driver specification tests."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from integration.spec.report import REPORT
 
 @pytest.fixture(scope="session")
 def deployments(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployments]:
-    """Give the deployments that cases run on, each started when it is first asked for."""
+    """The deployments that cases run on, each started on first use."""
     found = Deployments(tmp_path_factory.mktemp("spec"))
     yield found
     found.close()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print what became of the cases, by folder."""
+    """Print the results per specification."""
     for folder, results in sorted(REPORT.by_folder().items()):
         counts = Counter(results)
         skipped = sum(n for kind, n in counts.items() if kind.startswith("skipped: "))

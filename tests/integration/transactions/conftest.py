@@ -1,4 +1,4 @@
-"""The servers that transactions are tried on: a member of a replica set, and a default cluster."""
+"""The servers for transaction tests: a replica set member and the default cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from support.servers import Server
 
 @pytest.fixture(scope="session")
 def replica_set(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicas]:
-    """Give a replica set of one member."""
+    """A replica set with one member."""
     with Replicas(tmp_path_factory.mktemp("transactions"), 1) as replicas:
         replicas.initiate()
         yield replicas
@@ -20,7 +20,7 @@ def replica_set(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicas]:
 
 @pytest.fixture(params=["member", "router"])
 def port(request: pytest.FixtureRequest, server: Server) -> int:
-    """Give the port of each."""
+    """The port of the member or of the router."""
     if request.param == "router":
         return server.port
     replicas: Replicas = request.getfixturevalue("replica_set")

@@ -1,4 +1,4 @@
-"""A transport in memory and a world around it, for connections without sockets."""
+"""An in-memory transport and a `World`, for testing connections without sockets."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from support.logs import ListLog
 
 
 class MemoryTransport(asyncio.Transport):
-    """What a connection writes to; the test says when the client has taken it."""
+    """Collects a connection's output. The test decides when the client reads it."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, high_water: int | None = None) -> None:
         super().__init__()
@@ -43,7 +43,7 @@ class MemoryTransport(asyncio.Transport):
                 self.protocol.pause_writing()
 
     def take(self) -> None:
-        """The client reads everything."""
+        """Simulate the client reading all pending output."""
         paused = self.high_water is not None and self.untaken > self.high_water
         self.untaken = 0
         if paused:
@@ -85,7 +85,7 @@ def world(log: ListLog) -> World:
 
 @pytest.fixture
 def attach() -> Callable[..., tuple[ServerConnection, MemoryTransport]]:
-    """Connect a memory transport to a server; call it inside a running loop."""
+    """A function that connects a memory transport to a server. It needs a running loop."""
 
     def connect(
         server: Server, high_water: int | None = None
@@ -101,7 +101,7 @@ def attach() -> Callable[..., tuple[ServerConnection, MemoryTransport]]:
 
 @pytest.fixture
 def ping() -> Callable[..., bytes]:
-    """Make an OP_MSG whose body is an empty document, or of the given size."""
+    """A function that builds an OP_MSG whose body is an empty document or has a given size."""
 
     def make(request_id: int = 1, flags: int = 0, size: int = 5) -> bytes:
         body = size.to_bytes(4, "little") + b"\0" * (size - 4)
