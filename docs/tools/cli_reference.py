@@ -64,7 +64,7 @@ def _rows(parser: argparse.ArgumentParser) -> list[Row]:
         if action.help == argparse.SUPPRESS or isinstance(action, argparse._HelpAction):
             continue
         value = formatter._format_args(action, action.dest.upper()) if action.nargs != 0 else ""
-        syntax = f"{', '.join(action.option_strings)} {value}".strip()
+        syntax = f"{', '.join(action.option_strings)} {value}".strip().replace("|", " or ")
         rows.append((f"`{syntax}`", _cell(formatter._expand_help(action)) if action.help else ""))
     return rows
 

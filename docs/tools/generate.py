@@ -9,7 +9,9 @@
 from __future__ import annotations
 
 import argparse
+import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,17 +22,26 @@ import probes
 import python_reference
 from pymongo import MongoClient
 
-from psdb.testing import ShardedCluster
-
 ROOT: Final = Path(__file__).resolve().parents[2]
 REFERENCE: Final = ROOT / "docs/reference"
 README: Final = ROOT / "README.md"
 
 
 def probe_new_server() -> compatibility.Answers:
-    """Run the feature probes against a temporary cluster with one shard."""
-    with ShardedCluster(shards=1) as cluster, MongoClient[Any](cluster.uri) as client:
-        return probes.run(client.psdb_probes)
+    """Run the feature probes against a temporary `psdb up`."""
+    command = [sys.executable, "-m", "psdb", "up", "--port", "0", "--logpath", "psdb.log"]
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True) as server,  # noqa: S603
+    ):
+        try:
+            assert server.stdout is not None
+            ready = server.stdout.readline()
+            assert ready.startswith("PSDB is ready: "), "psdb up did not start"
+            with MongoClient[Any](ready.split()[-1]) as client:
+                return probes.run(client.psdb_probes)
+        finally:
+            server.terminate()
 
 
 def pages(answers: compatibility.Answers) -> dict[Path, str]:

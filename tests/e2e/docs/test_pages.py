@@ -89,7 +89,7 @@ def flags_of(command: str) -> set[str]:
     return {
         option
         for action in choices[command]._actions
-        if action.help not in (argparse.SUPPRESS, None)
+        if action.help != argparse.SUPPRESS
         for option in action.option_strings
         if option.startswith("--")
     }
