@@ -77,7 +77,7 @@ def check(case: Case) -> None:
         assert not isinstance(found, MongoError), f"{page}: {found}"
         assert exactly(found, expected), f"{page}: {found!r} is not {expected!r}"
     unfolded = run(doc, expression, NOT_FOLDING)
-    # Folding finds errors in branches never taken, and misses some that a constant spares.
+    # Folding finds errors in dead branches, and skips some through constant short-circuiting.
     if not isinstance(found, MongoError) and not isinstance(unfolded, MongoError):
         assert exactly(unfolded, found), f"{page}: {unfolded!r} without folding"
 

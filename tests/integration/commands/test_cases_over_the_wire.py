@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from itertools import islice
+from types import ModuleType
 from typing import Any
 
 import bson
@@ -16,12 +18,14 @@ from pymongo.errors import OperationFailure
 from psdb_base import bson_codec, order
 from support.case_tables import modules, rows
 from support.filter_kit import with_ids
+from unit.query import expression_cases
 
 Db = Database[dict[str, Any]]
 OPTIONS: CodecOptions[dict[str, Any]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS
 )
 EVERY = {"filter": 2, "expression": 23, "update": 7, "pipeline": 9}
+_SCRIPTING_DISABLED = 31264
 _VOLATILE = ("$$NOW", "$$CLUSTER_TIME", "$$USER_ROLES", "$rand", "$sample", "$currentDate")
 
 
@@ -31,12 +35,12 @@ def sample(kind: str) -> Iterator[Any]:
         row
         for module in modules(folder)
         for _test, given in rows(module)
-        if (row := row_of(kind, module.__name__, given)) is not None and sendable(row)
+        if (row := row_of(kind, module, given)) is not None and sendable(row)
     )
     return islice(chosen, 0, None, EVERY[kind])
 
 
-def row_of(kind: str, module: str, row: Any) -> Any:
+def row_of(kind: str, module: ModuleType, row: Any) -> Any:
     """Return a row of this kind in the common form, None for others."""
     if kind == "pipeline":
         return row if hasattr(row, "pipeline") else None
@@ -45,12 +49,13 @@ def row_of(kind: str, module: str, row: Any) -> Any:
     if type(row) is not tuple or len(row) != 4 or type(row[0]) is not str:
         return None
     if kind == "filter":
-        fits = "_filter_" in module and type(row[1]) is list and type(row[2]) is dict
+        fits = "_filter_" in module.__name__ and type(row[1]) is list and type(row[2]) is dict
         return row if fits else None
-    if "_expr_" not in module:
+    if "_expr_" not in module.__name__:
         return None
     page, first, second, expected = row
-    row = (page, second, first, expected) if "_expr_b_" in module else row
+    if getattr(module, "check", None) is expression_cases.check:
+        row = (page, second, first, expected)  # these tables list the expression first
     return row if type(row[1]) is dict else None
 
 
@@ -117,10 +122,21 @@ def test_filters(db: Db, things: Any) -> None:
     assert ran >= 40
 
 
+def needs_context(page: str, expression: Any, expected: Any) -> bool:
+    """Return whether a case relies on a collation, on metadata or on scripting being off."""
+    if page == "collation":
+        return True
+    if fails(expected):
+        return bool(expected.code == _SCRIPTING_DISABLED)
+    return "$meta" in repr(expression)
+
+
 def test_expressions(db: Db, things: Any) -> None:
     ran = 0
     for page, doc, expression, expected in sample("expression"):
         if "_id" in doc or "$$ROOT" in repr(expression):  # a stored document has an _id
+            continue
+        if needs_context(page, expression, expected):
             continue
         db.things.delete_many({})
         try:
@@ -134,6 +150,9 @@ def test_expressions(db: Db, things: Any) -> None:
             assert found == ("error", expected.code), (page, expression)
         elif type(expected).__name__ == "Missing":
             assert found == {}, (page, expression)
+        elif type(expected) is float and math.isnan(expected):  # its sign depends on the CPU
+            assert type(found["v"]) is float, (page, expression, found)
+            assert math.isnan(found["v"]), (page, expression, found)
         else:
             assert type(found) is dict, (page, expression, found)
             assert wire(found.get("v")) == wire(expected), (page, expression, found)

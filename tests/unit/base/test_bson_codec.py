@@ -1,4 +1,4 @@
-"""BSON bytes and documents: exactness, agreement of both decoders, malformed input, depth."""
+"""The BSON codec: losslessness, agreement of the two decoders, malformed input and depth."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def string(text: bytes) -> bytes:
 
 
 def nested(levels: int, kind: int = 3, leaf: bytes = b"") -> bytes:
-    """A document of `levels` levels, itself counted, made without recursion."""
+    """Build a document of `levels` levels, including the top level, without recursion."""
     head = b"\x0f\0" if kind == 0x0F else bytes((kind, 0))
     code = string(b"") if kind == 0x0F else b""
     inner = document(leaf)
@@ -58,7 +58,7 @@ def decode_error_code(raw: bytes) -> int:
     return caught.value.code
 
 
-# What the documents are
+# Decoded values
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_reference_is_an_object(fields: tuple[bytes, ...]) -> None:
     assert bson_codec.encode(doc) == raw
 
 
-def test_repeated_name_keeps_first_place_and_last_value() -> None:
+def test_duplicate_name_keeps_first_position_and_last_value() -> None:
     raw = document(
         element(0x08, b"a", b"\1"), element(0x0A, b"b"), element(0x10, b"a", b"\1\0\0\0")
     )
@@ -151,7 +151,7 @@ def test_bits_of_doubles_survive(bits: int, plain: bool) -> None:
     assert bson_codec.is_plain(raw) is plain
 
 
-# Laws
+# Properties
 
 
 @given(bson_documents())
@@ -207,7 +207,7 @@ def _accepts_exact(raw: bytes) -> bool:
 
 @st.composite
 def mangled(draw: st.DrawFn) -> bytes:
-    """Valid documents with some bytes replaced, removed or doubled, the outer length mended."""
+    """Generate documents with bytes replaced, removed or doubled, and a correct outer length."""
     raw = bytearray(bson_codec.encode(draw(bson_documents(3))))
     for _ in range(draw(st.integers(1, 3))):
         at = draw(st.integers(0, len(raw) - 1))
@@ -243,7 +243,7 @@ def test_any_bytes_are_a_document_or_an_error(raw: bytes) -> None:
 @given(mangled() | st.binary(max_size=40))
 def test_both_decoders_accept_the_same(raw: bytes) -> None:
     if b"$ref" in raw:
-        return  # the C decoder fails on references that are no DBRef; it never sees them
+        return  # the C decoder fails on a `$ref` that is not a DBRef, so it is never given one
     assert _accepts_c(raw) == _accepts_exact(raw)
 
 
@@ -263,7 +263,7 @@ def test_iterate_agrees_with_decode(raw: bytes) -> None:
     assert position == len(raw) - 1
 
 
-# Refused
+# Invalid input
 
 
 @pytest.mark.parametrize(
@@ -317,7 +317,7 @@ def test_unencodable_values_are_refused(doc: dict[str, Any], code: int) -> None:
 
 
 @pytest.mark.parametrize("doc", [{"a": MISSING}, {"a": object()}, {1: 2}])
-def test_foreign_values_are_our_bug(doc: dict[Any, Any]) -> None:
+def test_non_bson_values_fail_an_assertion(doc: dict[Any, Any]) -> None:
     with pytest.raises(AssertionError):
         bson_codec.encode(doc)
 
@@ -394,7 +394,7 @@ def test_check_depth_counts_levels(doc: dict[str, Any], limit: int) -> None:
 
 @given(st.lists(bson_documents() | plain_documents(), max_size=4))
 @example([{"a": 1}, {"r": {"$ref": "c", "$id": 1}}])
-def test_many_are_decoded_as_each_is(documents: list[dict[str, Any]]) -> None:
+def test_batch_decoding_matches_single_decoding(documents: list[dict[str, Any]]) -> None:
     raws = list(map(bson_codec.encode, documents))
     assert repr(bson_codec.decode_all(raws)) == repr(list(map(bson_codec.decode, raws)))
     with pytest.raises(MongoError) as caught:

@@ -1,7 +1,7 @@
-"""The drivers' BSON corpus: every valid case survives bit for bit, every invalid one is refused.
+"""The drivers' BSON corpus: valid cases round-trip bit for bit and invalid ones are rejected.
 
-The corpus is not part of the repository; `PSDB_SPEC_TESTS` names the folder of specification
-tests, by default `../shared/spec-tests` beside the repository.
+The corpus is not part of the repository. `PSDB_SPEC_TESTS` names the directory of specification
+tests, by default `../shared/spec-tests` next to the repository.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def _accepted_json(text: str) -> bool:
 
 
 def _readable_of(raw: bytes) -> dict[str, Any]:
-    """Read what a document's line shows to people."""
+    """Parse the human-readable part of a document's JSON line."""
     line = orjson.loads(extjson.document_line(raw, bson_codec.decode(raw)))
     return extjson.from_json(line.get("readable", line))
 

@@ -1,4 +1,4 @@
-"""Differences of documents: applying one gives exactly the new document back."""
+"""Document diffs: applying a diff reproduces the new document exactly."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BIG = "x" * 400
 
 def exactly(old: dict[str, Any], new: dict[str, Any], delta: dict[str, Any]) -> None:
     before = bson_codec.encode(old)
-    # A diff travels as BSON, so it is applied as it comes out of there.
+    # Diffs are transmitted as BSON, so apply one that has been encoded and decoded.
     delta = bson_codec.decode(bson_codec.encode(delta))
     assert bson_codec.encode(diff.apply(old, delta)) == bson_codec.encode(new)
     assert bson_codec.encode(old) == before
@@ -65,7 +65,7 @@ def test_known_diffs(old: dict[str, Any], new: dict[str, Any], delta: Any) -> No
 
 @st.composite
 def changed(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
-    """A document, and another made of it by a few edits at any depth."""
+    """Generate a document and a copy with a few edits at any depth."""
     old = draw(bson_documents())
     new = bson_codec.decode(bson_codec.encode(old))
     for _ in range(draw(st.integers(0, 3))):
@@ -99,7 +99,7 @@ def test_apply_gives_the_new_document(pair: tuple[dict[str, Any], dict[str, Any]
 
 @given(changed())
 @settings(max_examples=30)
-def test_a_diff_holds_nothing_of_what_stays(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
+def test_a_diff_omits_unchanged_values(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
     padding = "x" * 40_000
     old, new = ({"pad": padding, **doc} for doc in pair)
     assert padding not in str(diff.diff(old, new))
@@ -124,6 +124,6 @@ def test_deep_documents(levels: int) -> None:
 
     old, new = document(1), document(2)
     found = beneath(300, lambda: diff.diff(old, new))
-    shown = {"effects": [{"o": {"$v": 2, "diff": found}}]}  # as it is shown to who reads the log
+    shown = {"effects": [{"o": {"$v": 2, "diff": found}}]}  # as it appears in the oplog
     assert bson_codec.decode(bson_codec.encode(shown)) == shown
     exactly(old, new, found)

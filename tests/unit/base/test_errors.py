@@ -8,10 +8,10 @@ from psdb_base.errors import Code, MongoError, error_context
 
 
 class OneKindError(MongoError):
-    """A kind of its own."""
+    """A subclass of MongoError."""
 
 
-def test_an_error_raised_for_several_is_told_to_each_in_its_own_context() -> None:
+def test_a_shared_error_gets_a_separate_context_for_each_caller() -> None:
     shared = OneKindError(Code.BAD_VALUE, "it is so", labels=("L",), extra={"more": 1})
     told = []
     for context in ("one", "other"):

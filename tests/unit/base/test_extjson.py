@@ -1,4 +1,4 @@
-"""Lines of JSON: readable, and bit for bit the document they came from."""
+"""The JSON line format: lines are readable and restore their documents bit for bit."""
 
 from __future__ import annotations
 
@@ -109,11 +109,11 @@ def test_a_users_document_is_never_taken_for_the_exact_form() -> None:
 @pytest.mark.parametrize(
     "raw",
     [
-        b"\x0b\0\0\0\x0aa\0\x0aa\0\0",  # a name twice
+        b"\x0b\0\0\0\x0aa\0\x0aa\0\0",  # a duplicate name
         b"\x10\0\0\0\x04a\0\x08\0\0\0\x0a7\0\0\0",  # an array that begins at 7
     ],
 )
-def test_what_documents_cannot_hold_survives(raw: bytes) -> None:
+def test_bson_that_a_dict_cannot_represent_round_trips(raw: bytes) -> None:
     line = extjson.document_line(raw, bson_codec.decode(raw))
     assert extjson.raw_from_line(orjson.loads(line)) == raw
 
@@ -125,7 +125,7 @@ def test_dollars_in_text_need_no_exact_form(text: str) -> None:
     assert line_of({"a": text, "b": [text], "n": -1}).startswith(b'{"a":')
 
 
-# Laws
+# Properties
 
 
 @given(plain_documents())
@@ -168,7 +168,7 @@ def test_decimals_survive_bit_for_bit(value: Decimal128) -> None:
 
 
 @given(any_decimals())
-def test_text_of_decimals_is_the_librarys(value: Decimal128) -> None:
+def test_decimal_text_matches_pymongo(value: Decimal128) -> None:
     parts = decimal_bits.parts(value)
     if parts.canonical:
         assert decimal_bits.text(parts) == str(value)
@@ -178,7 +178,7 @@ def test_text_of_decimals_is_the_librarys(value: Decimal128) -> None:
         assert parts.coefficient == 0
 
 
-# Reading what others wrote
+# Extended JSON from other tools
 
 
 @pytest.mark.parametrize(

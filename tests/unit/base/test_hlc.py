@@ -105,7 +105,7 @@ STEPS = st.lists(
 
 @given(STEPS)
 def test_strictly_increasing(steps: list[int | Timestamp | None]) -> None:
-    """None ticks, an integer moves the wall clock, a timestamp is heard of."""
+    """None is a tick, an integer moves the wall clock, and a timestamp is a received time."""
     wall = ManualClock()
     clock = HybridClock(wall)
     seen = Timestamp(0, 0)

@@ -1,4 +1,4 @@
-"""The total order of BSON values: known answers, and laws that tie comparison and keys together."""
+"""The total order of BSON values: known answers, and agreement between comparison and keys."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ OID = ObjectId(b"\1" * 12)
 
 
 class CaseBlind:
-    """A collation that does not see case."""
+    """A case-insensitive collation."""
 
     def sort_key(self, text: str) -> bytes:
         return text.casefold().encode()
@@ -163,7 +163,7 @@ def test_ranks(rank: int, values: list[Any]) -> None:
     assert [order.type_rank(value) for value in values] == [rank] * len(values)
 
 
-# Laws
+# Properties
 
 
 def _values() -> st.SearchStrategy[Any]:
@@ -195,7 +195,7 @@ def test_key_order_is_compare_for_numbers(a: Any, b: Any) -> None:
 
 
 def _exact(value: Any) -> Any:
-    """The number as a Fraction or an infinite float, None for NaN; by other means than `order`."""
+    """Return a Fraction, an infinite float, or None for NaN, without using `order`."""
     if type(value) is Decimal128:
         with localcontext():
             decimal: Decimal = value.to_decimal()

@@ -1,4 +1,4 @@
-"""Dotted paths: plain look-up and the traversal of arrays that queries use."""
+"""Dotted paths: simple lookup and the implicit array traversal of queries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The codec uses private functions of PyMongo, which do the same in each version allowed."""
+"""The private PyMongo functions that the codec uses behave alike in all supported versions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 FOLDER = Path(__file__).parent
 TESTS = ("test_bson_codec.py", "test_bson_corpus.py")
 SLOWER = "plain_documents_are_plain"
-"""Older versions cannot decode binaries of subtype 255, which go the slow way then."""
+"""Older versions cannot decode binary subtype 255, which then takes the slow path."""
 LOWEST, NEWEST = 6, int(version("pymongo").split(".")[1])
 
 

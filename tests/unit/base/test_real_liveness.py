@@ -1,4 +1,4 @@
-"""Signs of life from a thread: whatever the loop does, but not for ever without it."""
+"""Liveness heartbeats from a thread: they continue while the event loop stalls, up to a limit."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ WAIT_SECONDS_MAX = 20.0
 
 
 def nothing() -> Generator[bytes, bytes, None]:
-    """Greet nobody."""
     yield from ()
 
 
@@ -35,7 +34,7 @@ def _connected(server: socket.socket) -> socket.socket:
     return connection
 
 
-def test_a_loop_that_stands_still_is_spoken_for(peer: socket.socket) -> None:
+def test_heartbeats_continue_while_the_loop_stalls(peer: socket.socket) -> None:
     sender = RealLiveness()
     sender.send({peer.getsockname(): b"one"}, nothing)
     with _connected(peer) as connection:
@@ -50,8 +49,8 @@ def test_a_loop_that_stands_still_is_spoken_for(peer: socket.socket) -> None:
             pass
 
 
-def test_a_loop_that_goes_on_is_spoken_for_as_well(peer: socket.socket) -> None:
-    """Its turns may be too long for heartbeats and too short for anybody to call it stuck."""
+def test_heartbeats_continue_while_the_loop_is_slow(peer: socket.socket) -> None:
+    """Loop iterations may be too long for timely heartbeats, yet too short to count as a stall."""
     sender = RealLiveness()
     sender.alive()
     sender.send({peer.getsockname(): b"x"}, nothing)
@@ -67,10 +66,10 @@ def test_a_loop_that_goes_on_is_spoken_for_as_well(peer: socket.socket) -> None:
     sender.close()
 
 
-def test_peers_out_of_reach_do_not_silence_the_others(
+def test_unreachable_peers_do_not_block_heartbeats_to_others(
     peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each attempt takes its time; between two of them those in reach hear something."""
+    """Each connection attempt takes time, and reachable peers get heartbeats between attempts."""
     done: list[str] = []
     connect = socket.create_connection
 
@@ -98,7 +97,7 @@ def test_peers_out_of_reach_do_not_silence_the_others(
     assert ("attempt", "attempt") not in pairwise(done)
 
 
-def test_a_loop_that_stands_still_for_too_long_is_dead(
+def test_heartbeats_stop_after_a_long_stall(
     peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(liveness, "STALL_SECONDS_MAX", 0.0)

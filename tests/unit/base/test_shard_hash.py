@@ -1,4 +1,4 @@
-"""The hash of shard keys: its short ways give what the general one gives."""
+"""The shard key hash: its fast paths agree with the general case."""
 
 from bson import Int64, ObjectId
 from hypothesis import given
@@ -10,5 +10,5 @@ LONGS = st.integers(-(2**63), 2**63 - 1)
 
 
 @given(LONGS | LONGS.map(Int64) | st.binary(min_size=12, max_size=12).map(ObjectId))
-def test_the_commonest_keys_hash_as_their_bson_does(value):
+def test_fast_paths_match_the_hash_of_the_bson(value):
     assert shard_hash.hash64(value) == shard_hash._hash_encoded(value)

@@ -1,4 +1,4 @@
-"""Accumulators as expressions, and the sum that does not lose what rounding drops."""
+"""Accumulators used as expressions, including the accuracy of compensated sums."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SCORES = {"quizzes": [10, 6, 7], "labs": [5, 8], "final": 80, "midterm": 75}
 
 
 def over(name: str, *rows: tuple[list[Any], Any]) -> list[Case]:
-    """Rows of values and result: in one array, and as operands each."""
+    """Build cases from values and a result, both as one array and as separate operands."""
     cases: list[Case] = []
     for values, expected in rows:
         cases.append((name, {"a": values}, {name: "$a"}, expected))

@@ -1,4 +1,4 @@
-"""Arithmetic: types of results, overflow, dates, NaN, infinities, zeros' signs, errors."""
+"""Arithmetic operators: result types, overflow, dates, NaN, infinities, signed zeros, errors."""
 
 from __future__ import annotations
 

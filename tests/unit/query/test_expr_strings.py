@@ -1,4 +1,4 @@
-"""String operators by byte and code point, and what they make of other types."""
+"""String operators, by byte and by code point, and their coercion of other types."""
 
 from __future__ import annotations
 
@@ -548,7 +548,7 @@ def test_pieces(case: Case) -> None:
 
 
 HALF = 2**23
-"""Two such strings are as long as a document may be, which is too long for a string."""
+"""Two of these strings reach the document size limit, which is too long for a string."""
 TOO_LONG: list[Any] = [
     {"$concat": ["$a", "$a"]},
     {"$concat": ["$umlauts", "$umlauts"]},

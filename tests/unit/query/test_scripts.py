@@ -67,7 +67,7 @@ SAME: list[Any] = [
     {"__proto__": 1.5, "constructor": "x"},
     {"a": 1, "b": [2, {"c": 3}], "d": 4.0},
 ]
-"""Values that come back as they were sent; within objects also int32."""
+"""Values that round-trip unchanged. Inside objects, int32 does as well."""
 
 CALLS: list[tuple[str, str, Any, Any]] = [
     ("$function", "function(v) { return 1; }", None, 1.0),
@@ -282,7 +282,7 @@ def same(left: Any, right: Any) -> bool:
 
 
 @pytest.mark.parametrize("value", SAME, ids=repr)
-def test_values_come_back_as_they_went(engine: Scripts, value: Any) -> None:
+def test_values_round_trip(engine: Scripts, value: Any) -> None:
     assert same(call(engine, "function(v) { return v; }", value), value)
 
 

@@ -10,7 +10,7 @@ from bson.timestamp import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unit.query.expr_b_tools import Case, Fails, check, day, exact, result_or_code, run, table
+from unit.query.expression_cases import Case, Fails, check, day, exact, result_or_code, run, table
 
 NEW_YORK = "America/New_York"
 SALE = {"d": day("2014-01-01T08:15:39.736")}
@@ -229,7 +229,7 @@ FAULTS: list[tuple[str, str | None, str]] = [
     ("2018-06-15 1", "%Y-%m-%d %M", "11: A two digit minute could not be found '1'"),
     ("2018-06-15 25:61", "%Y-%m-%d %H:%M", "16: The parsed time was invalid '\x00'"),
 ]  # fmt: skip
-"""String, format, and what is said of it: nothing where parts are missing."""
+"""The string, the format, and the expected error details (empty if fields are missing)."""
 
 RELATIVE: list[tuple[str, str]] = [
     ("2017-02-08 +1 day", "2017-02-09"),

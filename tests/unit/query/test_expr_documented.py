@@ -1,4 +1,4 @@
-"""Documented behaviours of expressions, operator by operator: results, types, refusals."""
+"""The documented behavior of each expression operator: results, types and errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parts of dates: `$year` … `$isoWeekYear`, `$dateToParts`, `$dateFromParts`, timestamps."""
+"""Date components: `$year` to `$isoWeekYear`, `$dateToParts`, `$dateFromParts`, timestamps."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from psdb_base.values import UNDEFINED
 from psdb_query.dates import calendar
-from unit.query.expr_b_tools import DEC, Case, Fails, L, check, day, exact, run, table
+from unit.query.expression_cases import DEC, Case, Fails, L, check, day, exact, run, table
 
 PARTS = [
     "$year", "$month", "$dayOfMonth", "$hour", "$minute", "$second", "$millisecond", "$dayOfWeek",
@@ -43,7 +43,7 @@ DAYS: list[tuple[Any, ...]] = [
     ("2100-03-01T00:00:00.000", 2100, 3, 1, 0, 0, 0, 0, 2, 60, 9, 1, 9, 2100),
     ("9999-12-31T23:59:59.999", 9999, 12, 31, 23, 59, 59, 999, 6, 365, 52, 5, 52, 9999),
 ]
-"""What each operator of PARTS gives, in order."""
+"""The expected result of each operator in PARTS, in order."""
 
 
 @pytest.mark.parametrize("row", DAYS, ids=[row[0] for row in DAYS])

@@ -1,4 +1,4 @@
-"""Scripts that are ended while their process does not hear of it yet."""
+"""Cancellation of scripts whose worker process does not react immediately."""
 
 from __future__ import annotations
 
@@ -20,17 +20,16 @@ from psdb_world.real import RealClock
 
 
 class Stubborn(Slot):
-    """Its work ends only when it is killed the second time, as when a process starts slowly."""
+    """An engine whose work ends only on the second kill, like a process that starts slowly."""
 
     kills = 0
 
     def kill(self) -> None:
-        """Count."""
         self.kills += 1
 
 
 class Held:
-    """What work refers to."""
+    """An object that the work references."""
 
 
 def work_on(slot: Stubborn, held: Held) -> Callable[[], None]:
@@ -44,8 +43,8 @@ def work_on(slot: Stubborn, held: Held) -> Callable[[], None]:
     return work
 
 
-def test_work_that_ends_late_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither error, frame nor future keeps what it worked on until the collector comes."""
+def test_work_that_ends_late_leaves_no_reference_cycle(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No error, frame or future may keep the work's data alive until garbage collection."""
     slots = RealScripts(1)
     slot = Stubborn(0)
     monkeypatch.setattr(slots, "_new_slot", lambda: slot)
@@ -67,8 +66,8 @@ def test_work_that_ends_late_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> 
         gc.enable()
 
 
-def test_work_is_ended_when_whoever_waits_for_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its slot serves others when it has ended, not before."""
+def test_work_is_still_killed_if_the_waiter_is_canceled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The slot is released only after the work has actually ended."""
     slots = RealScripts(1)
     slot = Stubborn(0)
     monkeypatch.setattr(slots, "_new_slot", lambda: slot)

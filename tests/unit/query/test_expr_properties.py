@@ -1,4 +1,4 @@
-"""Laws over random expressions: a result or a MongoError, and folding changes nothing."""
+"""Properties of random expressions: each gives a value or a MongoError, folded or not."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ SIZES = dict.fromkeys(
     ),
     2,
 ) | dict.fromkeys(("$cond", "$substr", "$substrBytes", "$substrCP"), 3)  # fmt: skip
-"""Operands that an operator takes, where it is not one or any number of them."""
+"""The operands of each operator that is neither unary nor variadic."""
 TEXTS = [
     "$a", "$b", "$a.b", "$a.0", "$$ROOT", "$$CURRENT.a", "$$REMOVE", "$$NOW", "$$this", "$$x",
     "a", "", "abc", "approximate", "i", "(a|b)+", "[", "$", "$$", "$.", "$a.", "é😀",

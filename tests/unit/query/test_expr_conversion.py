@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from psdb_base.values import UNDEFINED, DBPointer, Symbol
 from psdb_query.expressions.conversion import OPERATORS, TYPE_CODES
 from support.strategies import bson_values
-from unit.query.expr_b_tools import (
+from unit.query.expression_cases import (
     DEC,
     Case,
     Fails,

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from psdb_query.dates.timezones import find_zone
 from psdb_query.expressions.date_arithmetic import add, difference, truncate
-from unit.query.expr_b_tools import DEC, Case, Fails, L, check, day, result_or_code, table
+from unit.query.expression_cases import DEC, Case, Fails, L, check, day, result_or_code, table
 
 NEW_YORK = "America/New_York"
 LOS_ANGELES = "America/Los_Angeles"
@@ -57,7 +57,7 @@ ADD: list[Case] = [
     ("dateAdd", moved(END_OF_MAY, "second", 55), {}, day("2021-05-31T12:11:00")),
     ("dateAdd", moved(END_OF_MAY, "millisecond", -5001), {}, day("2021-05-31T12:09:59.999")),
     ("dateAdd", moved(END_OF_MAY, "day", 0, NEW_YORK), {}, END_OF_MAY),
-    # The month is reckoned on the zone's clock: in New York it is still May 31st.
+    # The month is computed in local time: in New York it is still May 31.
     ("dateAdd", moved(day("2021-06-01T02:00"), "month", 1, NEW_YORK), {}, day("2021-07-01T02:00")),
     ("dateAdd", moved(day("2021-06-01T02:00"), "month", 1), {}, day("2021-07-01T02:00")),
     ("dateAdd", moved(day("2021-02-01T02:00"), "month", 1, NEW_YORK), {}, day("2021-03-01T02:00")),
@@ -346,7 +346,7 @@ def test_differences_add_up(a: int, b: int, c: int, unit: str, zone: Any, weekda
 def test_what_was_added_is_the_difference(ms: int, unit: str, amount: int, zone: Any) -> None:
     later = add(ms, unit, amount, zone)
     if zone.name == LORD_HOWE and unit == "hour":
-        return  # half an hour of summer time makes hours begin at other minutes
+        return  # a half-hour daylight saving shift moves the hour boundaries
     assert difference(ms, later, unit, zone, 7) == amount
 
 

@@ -12,14 +12,14 @@ from psdb_base import order
 from psdb_base.values import UNDEFINED
 from psdb_query.context import DEFAULT_CONTEXT
 from support.strategies import bson_values
-from unit.query.expr_b_tools import DEC, Case, Fails, L, check, environment, exact, run, table
+from unit.query.expression_cases import DEC, Case, Fails, L, check, environment, exact, run, table
 
 GONE = {"none": True}
-"""A document without the fields that are asked for."""
+"""A document that lacks the referenced fields."""
 
 
 class Caseless:
-    """A collation in which letter case does not count."""
+    """A case-insensitive collation."""
 
     def sort_key(self, text: str) -> bytes:
         return text.lower().encode()

@@ -1,8 +1,8 @@
-"""Running tables of expression cases: `(manual page, expression, document, expected)`.
+"""A runner for tables of expression cases: `(manual page, expression, document, expected)`.
 
 `expected` is a value, compared with its exact BSON types, or `Fails(code, message)`. Every case
-runs twice, with constants folded at compile time and without, and both must agree; which of
-several faults is told may differ.
+runs with and without constant folding. The outcomes must agree, except that a case with several
+errors may report a different one.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ DEC = Decimal128
 
 @dataclass(frozen=True)
 class Fails:
-    """The error a case must end in; the message is compared when it is given."""
+    """The expected error of a case. The message is compared only if it is given."""
 
     code: int
     message: str | None = None
@@ -64,7 +64,7 @@ def run(
 
 
 def exact(value: Any) -> Any:
-    """Return what is equal only for values of the same BSON types and bits."""
+    """Return a form that is equal only for values with the same BSON types and bits."""
     return MISSING if value is MISSING else encode({"": value})
 
 

@@ -1,4 +1,4 @@
-"""Set, object and remaining expressions."""
+"""Set, object and miscellaneous expressions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from psdb_base.values import MISSING, UNDEFINED
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.expressions.core import compile_expression
 from support.strategies import bson_documents, bson_values
-from unit.query.expr_b_tools import (
+from unit.query.expression_cases import (
     DEC,
     Case,
     Fails,
@@ -336,13 +336,13 @@ META = {"textScore": 1.5, "recordId": 7, "sortKey": ["x"], "geoNearPoint": {"typ
 
 
 @pytest.mark.parametrize("keyword", META)
-def test_meta_reads_what_the_stage_noted(keyword: str) -> None:
+def test_meta_reads_the_metadata_of_the_stage(keyword: str) -> None:
     assert run({"$meta": keyword}, {}, env=environment(META=META)) == META[keyword]
     assert run({"$meta": "randVal"}, {}, env=environment(META=META)) is MISSING
 
 
 class Engine:
-    """A script engine that notes what it is asked for."""
+    """A script engine that records its calls."""
 
     def __init__(self) -> None:
         self.calls: list[Any] = []
@@ -387,7 +387,7 @@ def test_set_laws(left: list[Any], right: list[Any]) -> None:
 
 
 @given(bson_documents())
-def test_objects_survive_their_pairs(doc: dict[str, Any]) -> None:
+def test_objects_round_trip_through_key_value_pairs(doc: dict[str, Any]) -> None:
     pairs = {"$objectToArray": "$$ROOT"}
     assert exact(run({"$arrayToObject": pairs}, doc)) == exact(doc)
     assert run({"$bsonSize": "$$ROOT"}, doc) == len(encode(doc))
@@ -400,7 +400,7 @@ def test_objects_survive_their_pairs(doc: dict[str, Any]) -> None:
         assert name not in run(cut(literal, "$$ROOT"), doc)
 
 
-# Anything goes in, a value or a MongoError comes out.
+# Any input must produce a value or a MongoError.
 
 NAMES = [
     "$allElementsTrue", "$anyElementTrue", "$arrayElemAt", "$arrayToObject", "$binarySize",

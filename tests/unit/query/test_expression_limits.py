@@ -1,4 +1,4 @@
-"""Small expressions that would make values too large for any document."""
+"""Size and step limits for small expressions that would produce huge values."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_a_value_that_fits_no_document_is_refused(spec: Any) -> None:
     assert error.value.code in (Code.EXCEEDED_MEMORY_LIMIT, 16493)
 
 
-def test_ordinary_loops_are_not() -> None:
+def test_ordinary_loops_are_accepted() -> None:
     spec = {
         "$reduce": {
             "input": {"$range": [0, 1000]},
@@ -49,7 +49,7 @@ def test_ordinary_loops_are_not() -> None:
 
 
 def chain(steps: int) -> Any:
-    """Return a `$let` that puts its variable twice into the next, so many times."""
+    """Return nested `$let` expressions that each embed their variable twice."""
     spec: Any = f"$$v{steps - 1}"
     for step in range(steps - 1, -1, -1):
         inner = ["$a", "$a"] if step == 0 else [f"$$v{step - 1}", f"$$v{step - 1}"]
@@ -67,7 +67,7 @@ LIMITED: list[tuple[Any, int]] = [
 
 @pytest.mark.parametrize(("spec", "code"), LIMITED)
 @pytest.mark.timeout(20)
-def test_what_grows_without_bound_is_refused(spec: Any, code: int) -> None:
+def test_unbounded_growth_is_rejected(spec: Any, code: int) -> None:
     expr = compile_expression(spec, CompileContext(fold=False))
     with pytest.raises(MongoError) as error:
         expr.evaluate({"a": 1, "s": "x" * 10_000}, {})
