@@ -2,8 +2,12 @@
 
 A rule takes two adjacent stages and returns their replacement, or None. The optimized pipeline
 returns the same documents in the same order, and no stage observes a value that an earlier stage
-removed; views depend on that. Only errors may differ, because an expression may be evaluated for
-other documents. The rules, in the order in which they are tried:
+removed; views depend on that.
+
+Only errors may differ. As in MongoDB, an `$expr` that moves ahead of `$unwind` is also evaluated
+on documents that `$unwind` drops, and its error message may quote their values.
+
+The rules, in the order in which they are tried:
 
 - Adjacent `$match` stages are merged, and an empty one is dropped.
 - A `$match` after `$unionWith` is applied to both inputs.
