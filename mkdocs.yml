@@ -7,6 +7,9 @@ theme:
   name: readthedocs
   highlightjs: false  # it would be loaded from a CDN
 
+extra_css:
+  - style.css
+
 exclude_docs: |
   /tools/
 
