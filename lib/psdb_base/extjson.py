@@ -48,7 +48,7 @@ from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, U
 
 EXACT: Final = "$psdbExact"
 """The first field of the exact form."""
-BETWEEN_LINES: Final = b",\n,"
+LINE_SEPARATOR: Final = b",\n,"
 """The separator in `joined_lines`. Compact JSON has no raw newlines, so it is unambiguous."""
 
 _ISO_END_MS: Final = 253_402_300_800_000
@@ -205,7 +205,7 @@ def simple_line(raw: bytes, doc: Document) -> bytes | None:
 
 
 def joined_lines(docs: list[Document]) -> bytes:
-    """Serialize plain documents, or their parsed JSON, separated by `BETWEEN_LINES`."""
+    """Serialize plain documents, or their parsed JSON, separated by `LINE_SEPARATOR`."""
     separated: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
     separated[::2] = docs
     return orjson.dumps(separated, _hook, _OPTIONS)[1:-1]
@@ -222,7 +222,7 @@ def plain_lines(
         text = joined_lines(docs)
     except orjson.JSONEncodeError:
         return None
-    lines = text.split(BETWEEN_LINES) if docs else []
+    lines = text.split(LINE_SEPARATOR) if docs else []
     if b"null" in text:  # orjson also writes NaN and infinity as null
         for raw, doc, line in zip(raws, docs, lines, strict=True):
             if b"null" in line and not bson_codec.is_plain(raw, doc):

@@ -18,14 +18,14 @@ from bson.int64 import Int64
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 
-NOBODY: Final = sha256(b"").digest()
+NO_USER_DIGEST: Final = sha256(b"").digest()
 """The user digest of an unauthenticated session."""
 
 
 @lru_cache(maxsize=1024)
 def digest_of(user: str, db: str) -> bytes:
     """Return the digest that identifies a user in session ids."""
-    return sha256(f"{user}@{db}".encode()).digest() if user or db else NOBODY
+    return sha256(f"{user}@{db}".encode()).digest() if user or db else NO_USER_DIGEST
 
 
 class SessionId(NamedTuple):
@@ -39,20 +39,20 @@ class SessionId(NamedTuple):
     """
 
     id: bytes
-    uid: bytes = NOBODY
+    uid: bytes = NO_USER_DIGEST
     txn_number: int | None = None
     txn_uuid: bytes | None = None
 
     @property
     def is_plain(self) -> bool:
         """Whether `id` alone identifies the session: it has no user and is not a child."""
-        return self.uid == NOBODY and self.txn_uuid is None and self.txn_number is None
+        return self.uid == NO_USER_DIGEST and self.txn_uuid is None and self.txn_number is None
 
     @property
     def document(self) -> Document:
         """The id as an `lsid` document. `uid` is present only if the session has a user."""
         fields: Document = {"id": Binary(self.id, UUID_SUBTYPE)}
-        if self.uid != NOBODY:
+        if self.uid != NO_USER_DIGEST:
             fields["uid"] = Binary(self.uid)
         if self.txn_number is not None:
             fields["txnNumber"] = Int64(self.txn_number)
@@ -73,8 +73,8 @@ class SessionId(NamedTuple):
         if len(value) == 1:  # the common case
             return cls(bytes(value["id"]))
         number, uuid = value.get("txnNumber"), value.get("txnUUID")
-        uid = bytes(value.get("uid", NOBODY))
-        if len(uid) != len(NOBODY):
+        uid = bytes(value.get("uid", NO_USER_DIGEST))
+        if len(uid) != len(NO_USER_DIGEST):
             raise MongoError(
                 Code.UNSUPPORTED_FORMAT, f"Unsupported SHA256Block hash length: {len(uid)}"
             )
@@ -90,7 +90,7 @@ class SessionId(NamedTuple):
         if self.is_plain:
             return b'"%b"' % self.id.hex().encode()
         fields: dict[str, Any] = {"id": self.id.hex()}
-        if self.uid != NOBODY:
+        if self.uid != NO_USER_DIGEST:
             fields["uid"] = self.uid.hex()
         if self.txn_number is not None:
             fields["txnNumber"] = self.txn_number
@@ -107,7 +107,7 @@ class SessionId(NamedTuple):
         uuid = fields.get("txnUUID")
         return cls(
             bytes.fromhex(fields["id"]),
-            bytes.fromhex(fields.get("uid", NOBODY.hex())),
+            bytes.fromhex(fields.get("uid", NO_USER_DIGEST.hex())),
             fields.get("txnNumber"),
             None if uuid is None else bytes.fromhex(uuid),
         )

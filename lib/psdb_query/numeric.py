@@ -58,7 +58,7 @@ def rank(value: Any) -> int:
     return LONG if found == INT and not INT32_MIN <= value <= INT32_MAX else found
 
 
-def whole(value: int, widest: int = INT) -> int:
+def bson_integer(value: int, widest: int = INT) -> int:
     """Return a plain int if `widest` is INT and the value fits in 32 bits, otherwise an `Int64`."""
     if widest == INT and INT32_MIN <= value <= INT32_MAX:
         return int(value)
@@ -214,7 +214,7 @@ def add(left: Any, right: Any) -> Any:
     kinds = (type(left), type(right))
     if kinds == _INTS:
         total = left + right
-        return total if INT32_MIN <= total <= INT32_MAX else whole(total)
+        return total if INT32_MIN <= total <= INT32_MAX else bson_integer(total)
     if kinds in _PLAIN:
         return left + right
     widest = max(rank(left), rank(right))
@@ -223,7 +223,7 @@ def add(left: Any, right: Any) -> Any:
     if widest == DECIMAL:
         return decimal128(CONTEXT.add(to_decimal(left), to_decimal(right)))
     total = int(left) + int(right)
-    return whole(total, widest) if fits_long(total) else float(left) + float(right)
+    return bson_integer(total, widest) if fits_long(total) else float(left) + float(right)
 
 
 def subtract(left: Any, right: Any) -> Any:
@@ -235,7 +235,7 @@ def subtract(left: Any, right: Any) -> Any:
     if widest == DECIMAL:
         return decimal128(CONTEXT.subtract(to_decimal(left), to_decimal(right)))
     total = int(left) - int(right)
-    return whole(total, widest) if fits_long(total) else float(left) - float(right)
+    return bson_integer(total, widest) if fits_long(total) else float(left) - float(right)
 
 
 def multiply(left: Any, right: Any) -> Any:
@@ -247,7 +247,7 @@ def multiply(left: Any, right: Any) -> Any:
     if widest == DECIMAL:
         return decimal128(CONTEXT.multiply(to_decimal(left), to_decimal(right)))
     product = int(left) * int(right)
-    return whole(product, widest) if fits_long(product) else float(left) * float(right)
+    return bson_integer(product, widest) if fits_long(product) else float(left) * float(right)
 
 
 def divide(left: Any, right: Any) -> Any:
@@ -279,4 +279,4 @@ def modulo(left: Any, right: Any) -> Any:
         dividend = float(left)
         return math.nan if math.isinf(dividend) else math.fmod(dividend, float(right))
     remainder = abs(int(left)) % abs(int(right))
-    return whole(-remainder if left < 0 else remainder, widest)
+    return bson_integer(-remainder if left < 0 else remainder, widest)

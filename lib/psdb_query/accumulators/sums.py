@@ -21,7 +21,17 @@ from psdb_base.values import Document
 from psdb_query.accumulators.core import Accumulator, Column, Values, simple
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import compile_expression, constant
-from psdb_query.numeric import CONTEXT, DECIMAL, DOUBLE, INT, LONG, RANKS, decimal128, rank, whole
+from psdb_query.numeric import (
+    CONTEXT,
+    DECIMAL,
+    DOUBLE,
+    INT,
+    LONG,
+    RANKS,
+    bson_integer,
+    decimal128,
+    rank,
+)
 
 _PLAIN: Final = {int, Int64, float}
 _FEW_GROUPS: Final = 4
@@ -94,7 +104,7 @@ class Total:
         if self.rank == DOUBLE:
             return self.double()
         if -(1 << 63) <= self.integer < 1 << 63:
-            return whole(self.integer, self.rank)
+            return bson_integer(self.integer, self.rank)
         return float(self.integer)
 
     def double(self) -> float:
@@ -271,7 +281,7 @@ class CountColumn(Column):
             counts[slot] += 1
 
     def finish(self, slot: int) -> Any:
-        return whole(self._counts[slot] * self._step)
+        return bson_integer(self._counts[slot] * self._step)
 
     def partial(self, slot: int) -> Any:
         return Int64(self._counts[slot])

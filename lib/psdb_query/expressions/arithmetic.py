@@ -90,7 +90,7 @@ def _add_two(first: Evaluate, second: Evaluate) -> Evaluate:
             right = second(doc, env)
             if type(right) is int:
                 total = left + right
-                return total if -0x80000000 <= total <= 0x7FFFFFFF else numeric.whole(total)
+                return total if -0x80000000 <= total <= 0x7FFFFFFF else numeric.bson_integer(total)
             return _add_all([left, right], (), doc, env)
         if type(left) is float:
             right = second(doc, env)
@@ -195,7 +195,11 @@ class _Product:
         """Return the product with its BSON numeric type."""
         if self.decimal is not None:
             return numeric.decimal128(self.decimal)
-        return self.double if self.rank == numeric.DOUBLE else numeric.whole(self.whole, self.rank)
+        return (
+            self.double
+            if self.rank == numeric.DOUBLE
+            else numeric.bson_integer(self.whole, self.rank)
+        )
 
 
 # Operators of two operands, both evaluated.
@@ -293,7 +297,7 @@ def _pow(base: Any, exponent: Any) -> Any:
     if widest != numeric.DOUBLE:
         found = _pow_integer(int(base), int(exponent))
         if found is not None:
-            return numeric.whole(found, widest)
+            return numeric.bson_integer(found, widest)
     return pow_double(float(base), float(exponent))
 
 
@@ -342,7 +346,7 @@ def _abs(value: Any) -> Any:
         return numeric.decimal128(numeric.decimal_of(value).copy_abs())
     if value == numeric.INT64_MIN:
         raise MongoError(28680, "can't take $abs of long long min")
-    return numeric.whole(abs(int(value)), numeric.rank(value))
+    return numeric.bson_integer(abs(int(value)), numeric.rank(value))
 
 
 def _to_integral(rounding: str, of_double: Callable[[float], int]) -> Callable[[Any], Any]:
@@ -477,7 +481,7 @@ def _round_integer(name: str, value: int, digits: int, mode: str) -> int:
             f"invalid conversion from Decimal128 result in {name} resulting from arguments: "
             f"[{int(value)}, {digits}]",
         )
-    return numeric.whole(rounded, numeric.rank(value))
+    return numeric.bson_integer(rounded, numeric.rank(value))
 
 
 def _truncate_double(value: float, digits: int) -> float:

@@ -36,7 +36,7 @@ def _fold(name: str, combine: Callable[[int, int], int], start: int) -> Operator
                     )
                 total = combine(total, int(value))
                 widest = max(widest, numeric.rank(value))
-            return numeric.whole(total, widest)
+            return numeric.bson_integer(total, widest)
 
         return derive(evaluate, operands)
 
@@ -48,7 +48,7 @@ def _bit_not(value: Any) -> Any:
         raise MongoError(
             Code.TYPE_MISMATCH, f"$bitNot only supports int and long, not: {type_name(value)}."
         )
-    return numeric.whole(~int(value), numeric.rank(value))
+    return numeric.bson_integer(~int(value), numeric.rank(value))
 
 
 OPERATORS: Final[dict[str, Operator]] = {

@@ -12,7 +12,7 @@ from bson.decimal128 import Decimal128
 
 from psdb_base.errors import MongoError
 from psdb_query.describe import text_of, type_name
-from psdb_query.numeric import CONTEXT, decimal128, is_number, to_double, whole
+from psdb_query.numeric import CONTEXT, bson_integer, decimal128, is_number, to_double
 
 _SERIES: Final[dict[str, str]] = {
     "1-2-5": "10 20 50",
@@ -91,7 +91,7 @@ class Rounder:
             return value
         if not self._series:
             found = power(number)
-            return whole(int(found)) if 1 <= found < 2.0**63 else found
+            return bson_integer(int(found)) if 1 <= found < 2.0**63 else found
         if math.isinf(number):
             return number
         return float(series(decimal.Decimal(number)))

@@ -12,7 +12,14 @@ from bson.int64 import Int64
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import text_of
-from psdb_query.numeric import as_integer, clamp_to_long, fits_long, is_finite, is_number, whole
+from psdb_query.numeric import (
+    as_integer,
+    bson_integer,
+    clamp_to_long,
+    fits_long,
+    is_finite,
+    is_number,
+)
 from psdb_query.stages.meta import MetaBatch, cut
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
@@ -181,7 +188,7 @@ def _parse_sample(spec: Any, context: StageContext) -> list[Stage]:
     if count < 1:
         raise MongoError(28747, "size argument to $sample must be a positive integer")
     partial, merging = marks["$willBeMerged"], marks["$doingMerge"]
-    return [SampleStage(int(whole(count)), partial=partial, merging=merging)]
+    return [SampleStage(int(bson_integer(count)), partial=partial, merging=merging)]
 
 
 PARSERS: Final = {"$limit": _parse_limit, "$sample": _parse_sample, "$skip": _parse_skip}

@@ -260,7 +260,7 @@ class Bits(Leaf):
         for operate, operand in self.steps:
             widest = max(widest, numeric.rank(operand))
             bits = operate(bits, int(operand))
-        return numeric.whole(bits, widest)
+        return numeric.bson_integer(bits, widest)
 
 
 # Operand parsing

@@ -10,7 +10,7 @@ from psdb_base.values import MISSING
 from psdb_query.accumulators.core import values_of
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import compile_expression
-from psdb_query.numeric import as_int32, whole
+from psdb_query.numeric import as_int32, bson_integer
 from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Compute, Partition, WindowContext, WindowFunction
 
@@ -20,7 +20,7 @@ def _rank(_column: list[Any], partition: Partition) -> Iterator[Any]:
     for position, key in enumerate(partition.sort_keys, 1):
         if key != last:
             rank, last = position, key
-        yield whole(rank)
+        yield bson_integer(rank)
 
 
 def _dense_rank(_column: list[Any], partition: Partition) -> Iterator[Any]:
@@ -28,12 +28,12 @@ def _dense_rank(_column: list[Any], partition: Partition) -> Iterator[Any]:
     for key in partition.sort_keys:
         if key != last:
             rank, last = rank + 1, key
-        yield whole(rank)
+        yield bson_integer(rank)
 
 
 def _number(_column: list[Any], partition: Partition) -> Iterator[Any]:
     for position in range(1, partition.count + 1):
-        yield whole(position)
+        yield bson_integer(position)
 
 
 def _ranking(compute: Compute) -> Callable[[Any, WindowContext], WindowFunction]:

@@ -29,11 +29,11 @@ from psdb_query.numeric import (
     DECIMAL,
     DOUBLE,
     RANKS,
+    bson_integer,
     decimal128,
     is_finite,
     rank,
     to_double,
-    whole,
 )
 from psdb_query.windows.bounds import Window
 
@@ -208,7 +208,7 @@ class SumWindow(WindowState):
         if self._counts[DOUBLE]:
             return self._double()
         if -(1 << 63) <= self._integer < 1 << 63:
-            return whole(self._integer, 1 if self._counts[1] and not self._narrow else 0)
+            return bson_integer(self._integer, 1 if self._counts[1] and not self._narrow else 0)
         return float(self._integer)
 
     def _exact(self) -> decimal.Decimal:

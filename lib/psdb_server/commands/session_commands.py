@@ -8,7 +8,7 @@ from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import NOBODY, SessionId, digest_of
+from psdb_base.session_id import NO_USER_DIGEST, SessionId, digest_of
 from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.generic import parse_lsid
@@ -130,7 +130,7 @@ def _parse_pattern(spec: Document) -> Document:
     if "lsid" in pattern:
         _PATTERN_LSID.parse(pattern["lsid"])
         pattern["lsid"] = SessionId.read(pattern["lsid"])
-    if len(pattern.get("uid", NOBODY)) != len(NOBODY):
+    if len(pattern.get("uid", NO_USER_DIGEST)) != len(NO_USER_DIGEST):
         raise MongoError(
             Code.UNSUPPORTED_FORMAT, f"Unsupported SHA256Block hash length: {len(pattern['uid'])}"
         )

@@ -14,7 +14,7 @@ from bson.objectid import ObjectId
 
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode
-from psdb_base.extjson import BETWEEN_LINES, EXACT, from_json, joined_lines, raw_from_line
+from psdb_base.extjson import EXACT, LINE_SEPARATOR, from_json, joined_lines, raw_from_line
 from psdb_base.values import Document
 
 
@@ -55,7 +55,7 @@ def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[b
         text = joined_lines(values)
     except orjson.JSONEncodeError:  # nested too deeply for orjson
         return None
-    lines = text.split(BETWEEN_LINES)
+    lines = text.split(LINE_SEPARATOR)
     if b'{"$' not in text:
         return values, lines
     if EXACT.encode() in text:

@@ -15,7 +15,7 @@ from bson.objectid import ObjectId
 from psdb_base import diff as differences
 from psdb_base.bson_codec import encode
 from psdb_base.diff import Along
-from psdb_base.extjson import BETWEEN_LINES, document_line, joined_lines
+from psdb_base.extjson import LINE_SEPARATOR, document_line, joined_lines
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.records.collection import Collection
@@ -59,7 +59,7 @@ def all_inserted(
     head, rids = c.log_insert.replace(b"%", b"%%"), count(c.next_rid)
     if pattern is None:
         return list(map((head + b'%d,"o":%b}').__mod__, zip(rids, lines, strict=False)))
-    keys = joined_lines(list(map(pattern.document_key, docs))).split(BETWEEN_LINES)
+    keys = joined_lines(list(map(pattern.document_key, docs))).split(LINE_SEPARATOR)
     rows = zip(rids, keys, lines, strict=False)
     return list(map((head + b'%d,"k":%b,"o":%b}').__mod__, rows))
 

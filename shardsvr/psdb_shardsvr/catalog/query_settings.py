@@ -16,7 +16,7 @@ from psdb_base.values import Document
 from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.settings import PARAMETERS, Settings
-from psdb_shardsvr.planning.query import Advice
+from psdb_shardsvr.planning.query import QuerySettingsHint
 
 QUERY_SETTINGS: Final = (PARAMETERS, "querySettings")
 KINDS: Final = ("aggregate", "distinct", "find")
@@ -48,7 +48,7 @@ def apply_query_settings(cluster: Settings, request: Request, *, explain: bool =
     """Apply the settings of a query's shape: refuse it, or give the planner its advice.
 
     Args:
-        request: A find, distinct or aggregate; its `hint` may be replaced by an `Advice`.
+        request: A find, distinct or aggregate; its `hint` may be replaced by a `QuerySettingsHint`.
         explain: It is only explained, which is never refused.
 
     Raises:
@@ -74,4 +74,4 @@ def apply_query_settings(cluster: Settings, request: Request, *, explain: bool =
         namespace_of(request.db, hint): hint.get("allowedIndexes", [])
         for hint in settings.get("indexHints", [])
     }
-    request.args["hint"] = Advice(settings, request.args.get("hint"), indexes)
+    request.args["hint"] = QuerySettingsHint(settings, request.args.get("hint"), indexes)

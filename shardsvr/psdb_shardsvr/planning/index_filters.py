@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 
 from psdb_base.values import Document
 from psdb_shardsvr.planning.indexes import is_identified_by
-from psdb_shardsvr.planning.query import Advice, Query
+from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
 from psdb_store.records.collection import Collection
 
@@ -55,7 +55,7 @@ def allowed_indexes(query: Query) -> frozenset[str] | None:
 
 def apply_query_settings(query: Query) -> None:
     """Restrict a query to the indexes that its query settings allow."""
-    settings_hint: Advice = query.hint
+    settings_hint: QuerySettingsHint = query.hint
     query.hint, query.settings = settings_hint.hint, settings_hint.settings
     indexes = settings_hint.indexes.get(query.collection.ns)
     if indexes is not None:

@@ -155,13 +155,13 @@ def _creation_stats(query: Query, number: int, trials: list[Trial]) -> Document:
         "cachedPlan": trials[number].node.explain(),
         "creationExecStats": [
             {
-                "nReturned": trials[at].execution.found,
-                "totalKeysExamined": trials[at].execution.root.total("keys_examined"),
-                "totalDocsExamined": trials[at].execution.root.total("docs_examined"),
+                "nReturned": trials[position].execution.found,
+                "totalKeysExamined": trials[position].execution.root.total("keys_examined"),
+                "totalDocsExamined": trials[position].execution.root.total("docs_examined"),
             }
-            for at in order
+            for position in order
         ],
-        "candidatePlanScores": [1 + trials[at].productivity for at in order],
+        "candidatePlanScores": [1 + trials[position].productivity for position in order],
     }
 
 

@@ -34,13 +34,13 @@ class Entry:
     Args:
         number: The plan's position among the candidates.
         work: The keys and documents that it examined to win the trial.
-        story: The trial statistics that `$planCacheStats` reports.
+        creation_stats: The trial statistics that `$planCacheStats` reports.
         is_active: Whether a second query of the same shape has used the entry.
     """
 
     number: int
     work: int
-    story: Document = field(default_factory=dict)
+    creation_stats: Document = field(default_factory=dict)
     is_active: bool = False
 
     @property

@@ -22,7 +22,7 @@ from psdb_shardsvr.planning.javascript import ScriptedPlan
 from psdb_shardsvr.planning.multi_planner import choose
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.plan import Plan
-from psdb_shardsvr.planning.query import Advice, Query
+from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 
 
 def plan_query(query: Query) -> Plan:
@@ -34,7 +34,7 @@ def plan_query(query: Query) -> Plan:
     """
     if query.filter.is_scripted:
         return _scripted(query)
-    if type(query.hint) is Advice:
+    if type(query.hint) is QuerySettingsHint:
         apply_query_settings(query)
     if query.allowed is None:
         query.allowed = allowed_indexes(query)

@@ -17,7 +17,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 
 
-class Advice(Struct, frozen=True):
+class QuerySettingsHint(Struct, frozen=True):
     """The value of `Query.hint` when query settings exist for the query's shape.
 
     Args:

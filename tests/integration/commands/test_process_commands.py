@@ -13,7 +13,7 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import AutoReconnect, OperationFailure
 
-from psdb_base.session_id import NOBODY
+from psdb_base.session_id import NO_USER_DIGEST
 from support.servers import Server
 
 
@@ -79,7 +79,7 @@ def test_kill_all_sessions_closes_their_cursors(fresh_server: Server) -> None:
             )
             next(kept)
             next(killed)
-            pattern = {"lsid": {"id": theirs.session_id["id"], "uid": NOBODY}}
+            pattern = {"lsid": {"id": theirs.session_id["id"], "uid": NO_USER_DIGEST}}
             other.admin.command("killAllSessionsByPattern", [pattern])
             assert len(list(kept)) == 9
             with pytest.raises(OperationFailure):

@@ -136,7 +136,7 @@ def describe_cache(collection: Collection) -> list[Document]:
     """Return the plan cache as `$planCacheStats` shows it."""
     rows: list[Document] = []
     for key, entry in cache_of(collection).items():
-        shape, story = key[0], entry.story
+        shape, story = key[0], entry.creation_stats
         shape_hash = hash_text(shape)
         row: Document = {
             "version": "1",

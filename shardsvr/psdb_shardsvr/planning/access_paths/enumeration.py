@@ -154,7 +154,7 @@ def or_candidate(
     for number, conjunct in enumerate(predicates.conjuncts):
         if not isinstance(conjunct, tree.Or) or len(conjunct.children) > OR_BRANCHES_MAX:
             continue
-        rest = [node for at, node in enumerate(predicates.conjuncts) if at != number]
+        rest = [node for position, node in enumerate(predicates.conjuncts) if position != number]
         branches = [_branch(query, child, rest, indexes) for child in conjunct.children]
         if all(branch is not None for branch in branches):
             accesses = [branch for branch in branches if branch is not None]
@@ -244,20 +244,20 @@ def _direction(sort_keys: list[tuple[str, bool]], access: Access, fixed: int) ->
     pattern = [(name, not is_descending(value)) for name, value in access.index.key_pattern.items()]
     fields = fields_of(access.index)
     constant = {field.path for field in fields[:fixed] if not field.mask}
-    at = 0
+    position = 0
     direction: str | None = None
     used: list[int] = []
     for path, ascending in sort_keys:
-        while at < len(pattern) and at < fixed and pattern[at][0] != path:
-            at += 1
-        if at < len(pattern) and pattern[at][0] == path:
-            if at >= fixed:
-                this = "forward" if pattern[at][1] == ascending else "backward"
+        while position < len(pattern) and position < fixed and pattern[position][0] != path:
+            position += 1
+        if position < len(pattern) and pattern[position][0] == path:
+            if position >= fixed:
+                this = "forward" if pattern[position][1] == ascending else "backward"
                 if direction is not None and direction != this:
                     return None
                 direction = this
-            used.append(at)
-            at += 1
+            used.append(position)
+            position += 1
         elif path not in constant:
             return None
     if not _arrays_keep_order(access, used, fixed):
@@ -275,14 +275,14 @@ def _arrays_keep_order(access: Access, used: list[int], fixed: int) -> bool:
     if not access.index.multikey:
         return True
     fields = fields_of(access.index)
-    array_fields = [at for at in used if fields[at].mask]
-    if any(at < fixed for at in array_fields):
+    array_fields = [position for position in used if fields[position].mask]
+    if any(position < fixed for position in array_fields):
         return False
     if not array_fields:
         return True
-    if any(not access.bounds.fields[at].is_full for at in range(fixed, len(fields))):
+    if any(not access.bounds.fields[position].is_full for position in range(fixed, len(fields))):
         return False
-    return not any(fields[at].mask for at in range(fixed))
+    return not any(fields[position].mask for position in range(fixed))
 
 
 def merge_sort_plan(sort: Sorter, access: Access) -> nodes.SortMerge | None:
