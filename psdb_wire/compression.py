@@ -38,7 +38,7 @@ def _inflate_snappy(data: bytes, size: int) -> bytes:
 
     try:
         if cramjam.snappy.decompress_raw_len(data) != size:
-            raise _protocol_error("snappy data declares another size than its message")
+            raise _protocol_error("snappy data declares a size that differs from the header")
         return bytes(cramjam.snappy.decompress_raw(data))
     except cramjam.DecompressionError as error:
         raise _protocol_error("malformed snappy data in a compressed message") from error
@@ -54,7 +54,7 @@ def _inflate_zlib(data: bytes, size: int) -> bytes:
     except zlib.error as error:
         raise _protocol_error("malformed zlib data in a compressed message") from error
     if not inflater.eof or inflater.unused_data:
-        raise _protocol_error("zlib data does not end where its message does")
+        raise _protocol_error("zlib data is incomplete or has trailing bytes")
     return result
 
 
@@ -64,7 +64,7 @@ def _inflate_zstd(data: bytes, size: int) -> bytes:
     try:
         # The one-shot API trusts the size in the zstd frame, so check that first.
         if zstandard.frame_content_size(data) not in {-1, size}:
-            raise _protocol_error("zstd data declares another size than its message")
+            raise _protocol_error("zstd data declares a size that differs from the header")
         inflater = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX)
         return inflater.decompress(data, max_output_size=size, allow_extra_data=False)
     except zstandard.ZstdError as error:
@@ -160,7 +160,7 @@ def decompress(
     Raises ProtocolError (17) if the message is malformed or its declared size is wrong.
     """
     if len(raw) < _HEAD.size:
-        raise _protocol_error("compressed message is cut short")
+        raise _protocol_error("compressed message is truncated")
     length, request_id, response_to, opcode, original, size, number = _HEAD.unpack_from(raw)
     if length != len(raw) or opcode != OP_COMPRESSED:
         raise _protocol_error("not a whole compressed message")
@@ -173,7 +173,7 @@ def decompress(
         raise _protocol_error(f"uncompressed size {size} of a compressed message is out of range")
     inner = COMPRESSORS[name].inflate(raw[_HEAD.size :], size)
     if len(inner) != size:
-        raise _protocol_error("compressed message has another size than it declares")
+        raise _protocol_error("compressed message does not have its declared size")
     return _HEADER.pack(HEADER_BYTES + size, request_id, response_to, original) + inner, name
 
 

@@ -289,7 +289,7 @@ def _sections(raw: bytes, end: int) -> tuple[int, list[tuple[str, list[bytes]]]]
 def _sequence(raw: bytes, start: int, end: int) -> tuple[str, list[bytes], int]:
     """Parse the kind 1 section at `start`; return its identifier, documents and end offset."""
     if end - start < 5:
-        raise _protocol_error("document sequence is cut short")
+        raise _protocol_error("document sequence is truncated")
     size: int = _int32_at(raw, start)[0]
     if size < 5 or size > end - start:
         raise _protocol_error(f"document sequence of {size} bytes does not fit its message")
@@ -336,7 +336,7 @@ def _parse_query(raw: bytes, request_id: int, response_to: int) -> Message:
     size = len(raw)
     terminator = raw.find(b"\0", _SECTIONS_START)
     if terminator < 0 or size - terminator < 1 + 8 + _DOCUMENT_BYTES_MIN:
-        raise _protocol_error("OP_QUERY message is cut short")
+        raise _protocol_error("OP_QUERY message is truncated")
     collection = _utf8(raw[_SECTIONS_START:terminator])
     _skip, number_to_return = _IDS.unpack_from(raw, terminator + 1)
     start = terminator + 9
@@ -358,7 +358,7 @@ def _parse_query(raw: bytes, request_id: int, response_to: int) -> Message:
 def _parse_reply(raw: bytes, request_id: int, response_to: int) -> Message:
     head = _OP_REPLY_HEAD.size
     if len(raw) < head:
-        raise _protocol_error("OP_REPLY message is cut short")
+        raise _protocol_error("OP_REPLY message is truncated")
     flags, count = _int32_at(raw, HEADER_BYTES)[0], _int32_at(raw, head - 4)[0]
     if count != 1:
         raise _protocol_error(f"OP_REPLY holds {count} documents, one was expected")

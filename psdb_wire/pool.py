@@ -43,7 +43,7 @@ class Priority(enum.IntEnum):
     LONG_POLL = 2
 
 
-class _OutOfDescriptors(Exception):  # noqa: N818 -- no error: the request waits
+class _OutOfDescriptors(Exception):  # noqa: N818 -- a signal to wait, not an error
     """No file descriptor is available for another connection."""
 
 

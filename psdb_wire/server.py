@@ -18,6 +18,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression
 from psdb_wire.connection import SENT, Connection, Handler, Result, Stream
+from psdb_wire.eager_task import EagerTask
 from psdb_wire.frames import (
     HEADER_BYTES,
     MORE_TO_COME,
@@ -45,7 +46,6 @@ from psdb_wire.states import (
     STREAM,
     PeerKind,
 )
-from psdb_wire.stepping import Stepper
 from psdb_wire.traffic import Traffic
 from psdb_world.ports import Listener, World
 from psdb_world.tls import peer_certificate
@@ -86,7 +86,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._transport: asyncio.Transport = cast("asyncio.Transport", None)
         self._write: Callable[[bytes], None] = _discard
         self._queue: deque[bytes | MongoError] = deque()
-        self._stepper: Stepper | None = None
+        self._runner: EagerTask | None = None
         self._phase = IDLE
         self._answering: Message | None = None
         self._read_paused = False
@@ -115,7 +115,7 @@ class ServerConnection(Connection, asyncio.Protocol):
     @property
     def task(self) -> asyncio.Task[None] | None:
         """The task that runs this connection's handlers. It is canceled on disconnect."""
-        return self._stepper.task if self._stepper else None
+        return self._runner.task if self._runner else None
 
     def close(self) -> None:
         """Close after the buffered data has been sent."""
@@ -190,15 +190,15 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._phase = self._phase.after[CLIENT_EOF]
         return True
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio's
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio's signature
         """Drop the queued messages and cancel the running handler."""
         self._write = _discard
         self._phase = self._phase.after[DISCONNECT]
         self._queue.clear()
         self.closed = True
         self.templates = ()  # break the reference cycle with the templates
-        if self._stepper is not None:
-            self._stepper.cancel()
+        if self._runner is not None:
+            self._runner.cancel()
         self._server.forget(self)
         if self.on_lost is not None:
             self.on_lost()
@@ -245,7 +245,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self.shortcut is not None and self._phase is IDLE:
             try:
                 result = self.shortcut(self, raw, self._send)
-            except Exception as error:  # noqa: BLE001 -- nothing may end the server
+            except Exception as error:  # noqa: BLE001 -- must not stop the server
                 self._handle_exception(error)
                 return
             if result is not None:
@@ -270,7 +270,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             return
         try:
             result = self._handler(self, message)
-        except Exception as error:  # noqa: BLE001 -- nothing may end the server
+        except Exception as error:  # noqa: BLE001 -- must not stop the server
             self._handle_exception(error)
             return
         if type(result) is bytes:
@@ -285,14 +285,14 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def _run(self, result: Stream | Awaitable[Result]) -> None:
         """Run a handler's awaitable or stream. `_answered` receives the outcome."""
-        if self._stepper is None:
-            self._stepper = Stepper(asyncio.get_running_loop(), self._answered)
+        if self._runner is None:
+            self._runner = EagerTask(asyncio.get_running_loop(), self._answered)
         if type(result) is CoroutineType:
-            self._stepper.run(result)
+            self._runner.run(result)
         elif isinstance(result, Awaitable):
-            self._stepper.run(_awaited(result))
+            self._runner.run(_awaited(result))
         else:
-            self._stepper.run(self._stream(result))
+            self._runner.run(self._stream(result))
 
     def _parse(self, raw: bytes) -> Message:
         self._traffic.requests += 1
@@ -377,7 +377,7 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def _handle_exception(self, error: BaseException) -> None:
         if not self.closed:
-            self._log_exception("a command's handler", error)
+            self._log_exception("a command handler", error)
             self.close()
 
     def _log_exception(self, where: str, error: BaseException) -> None:

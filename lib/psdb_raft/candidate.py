@@ -10,7 +10,7 @@ from psdb_raft.values import Role
 
 def campaign(state: State, *, transfer: bool = False) -> None:
     """Start an election with a pre-vote, or without one during a leadership transfer."""
-    assert not state.is_leader, "a leader has no reason to campaign"
+    assert not state.is_leader, "a leader cannot campaign"
     if not state.is_electable:
         return
     if transfer:

@@ -114,7 +114,7 @@ class Raft(State):
         self.term, self.vote, self.saved = hard_state.term, hard_state.vote, hard_state
         if self.log.last_term > self.term:  # stale hard state: no vote is known for that term
             self.term, self.vote = self.log.last_term, None
-        assert commit <= self.log.last_index, "the log ends before what is committed"
+        assert commit <= self.log.last_index, "the log ends before the commit index"
         self.durable = self.log.last_index
         self.commit = self.applied = max(commit, self.log.before.index)
         self.configs = list(configs or [])
@@ -202,7 +202,7 @@ class Raft(State):
 
     def saved_hard_state(self, hard_state: HardState) -> None:
         """Report that `Ready.hard_state` is durable."""
-        assert hard_state.term >= self.saved.term, "promises are persisted in order"
+        assert hard_state.term >= self.saved.term, "hard states must be persisted in order"
         self.saved = hard_state
         if not self.is_saving:
             candidate.hard_state_saved(self)
@@ -218,7 +218,7 @@ class Raft(State):
         """
         if generation != self.generation:
             return
-        assert index <= self.log.last_index, "more is durable than there is"
+        assert index <= self.log.last_index, "durable index beyond the log"
         if index <= self.durable:
             return
         self.durable = index
@@ -297,7 +297,7 @@ class Raft(State):
         Exactly one member does this, and it must not belong to a group yet. The driver appends the
         entry at that position, reports it as durable, and may then campaign.
         """
-        assert not self.configs, "the group has been founded"
+        assert not self.configs, "the group is already bootstrapped"
         assert self.role is Role.FOLLOWER
         assert config.find(self.id) is not None
         term = max(self.term, self.log.last_term) + 1
@@ -326,12 +326,12 @@ class Raft(State):
         if not self.is_leader:
             return "not the leader"
         if self.is_transferring:
-            return "office is being handed over already"
+            return "a leadership transfer is already in progress"
         targets = [m for m in self.config.members if leader.can_take_over(self, m)]
         if to is not None:
             targets = [member for member in targets if member.id == to]
         if not targets:
-            return "no electable member is in reach"
+            return "no electable member is reachable"
         best = max(targets, key=lambda m: (self.progress[m.id].match, m.priority))
         leader.begin_transfer(self, best.id)
         return None
@@ -348,7 +348,7 @@ class Raft(State):
 
     def rename(self, id_: str) -> None:
         """Switch to a new id that has cast no vote, because the data directory is a copy."""
-        assert not self.is_leader, "a leader has promised to lead"
+        assert not self.is_leader, "a leader cannot change its id"
         self.become_follower(self.term, None)
         self.id, self.vote, self.votes = id_, None, None
         self.outbox.clear()

@@ -17,8 +17,8 @@ _TRANSFER_BACKOFF = 8
 
 def begin(state: State) -> None:
     """Become the leader after winning an election."""
-    assert state.votes is not None, "only who has stood in this term becomes its leader"
-    assert not state.is_saving, "its own vote is durable"
+    assert state.votes is not None, "only a candidate of this term can become its leader"
+    assert not state.is_saving, "its own vote must be durable"
     state.reset_role_state()
     state.votes = None
     state.role = Role.LEADER
@@ -170,7 +170,7 @@ def handle_append_response(state: State, message: AppendResponse) -> None:
     if message.rejected:
         _handle_rejection(state, message, progress)
         return
-    assert message.match <= state.log.last_index, "a peer acknowledges what was never sent"
+    assert message.match <= state.log.last_index, "a peer acknowledged an unsent entry"
     if progress.acknowledge(message.match):
         state.progressed = True
         advance_commit(state)

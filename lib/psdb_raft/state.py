@@ -196,7 +196,7 @@ class State:
 
     def send(self, message: Message) -> None:
         """Queue a message. It is released once the state it depends on is durable."""
-        assert message.to != self.id, "a message to myself"
+        assert message.to != self.id, "a message addressed to its sender"
         self.outbox.append(message)
 
     def acknowledge(self, *, always: bool = False) -> None:
@@ -249,7 +249,7 @@ class State:
 
     def become_follower(self, term: int, leader: str | None) -> None:
         """Become a follower in this or a later term, discarding any leader state."""
-        assert term >= self.term, "a term never goes back"
+        assert term >= self.term, "the term cannot decrease"
         if term > self.term:
             self.begin_term(term)
         self.role = Role.FOLLOWER
@@ -259,7 +259,7 @@ class State:
 
     def begin_term(self, term: int, vote: str | None = None) -> None:
         """Move to a later term, resetting the vote, the leader and the match index."""
-        assert term > self.term, "a term begins once"
+        assert term > self.term, "a new term must be higher"
         self.term, self.vote = term, vote
         self.votes = None
         self.leader = None
@@ -283,8 +283,8 @@ class State:
 
     def truncate_to(self, index: int) -> None:
         """Remove the entries after `index`, which conflict with the leader's log."""
-        assert index >= self.commit, "what is committed is never taken away"
-        assert not self.is_leader, "a leader takes nothing out of its log (Leader Append-Only)"
+        assert index >= self.commit, "truncation of a committed entry"
+        assert not self.is_leader, "a leader cannot truncate its log (Leader Append-Only)"
         self.log.truncate_to(index)
         self.generation += 1
         self.durable = min(self.durable, index)

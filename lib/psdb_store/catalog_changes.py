@@ -195,11 +195,11 @@ class CatalogChanges:
             await self._log(changes, busy, by=by)
 
     async def set_options(
-        self, c: Collection, ns: str, old: Document, options: Document, asked: Document
+        self, c: Collection, ns: str, old: Document, options: Document, requested: Document
     ) -> bool:
         """Replace a collection's options; return False if they are no longer `old`.
 
-        `asked` is the client's request. It is logged for oplog readers even if nothing changes.
+        `requested` is the client's request. It is logged for oplog readers even if nothing changes.
         """
         async with self._exclusive(ns):
             self._check(c, ns)
@@ -209,7 +209,7 @@ class CatalogChanges:
                 "collMod": c.name,
                 "options": options,
                 "before": old,
-                "asked": asked,
+                "asked": requested,
             }
             await self._log([(c, change)], [c])
         return True
@@ -331,9 +331,9 @@ class CatalogChanges:
             if name not in c.indexes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"cannot find index {name} for ns {c.ns}")
             spec = dict(c.indexes[name].spec)
-            asked = {"name": name, **changes}
+            requested = {"name": name, **changes}
             if "unique" in changes:  # `unique` clears `prepareUnique` implicitly
-                asked.pop("prepareUnique", None)
+                requested.pop("prepareUnique", None)
             for option, value in changes.items():
                 if value is None or (type(value) is bool and not is_true(value)):
                     spec.pop(option, None)
@@ -345,7 +345,7 @@ class CatalogChanges:
                 "spec": spec,
                 "before": c.indexes[name].spec,
                 "options": c.options,
-                "asked": asked,
+                "asked": requested,
             }
             await self._log([(c, change)], [c])
 

@@ -40,8 +40,8 @@ from psdb_store.log.raft_log import RaftLog
 from psdb_store.options import StoreOptions
 from psdb_store.records import record
 from psdb_store.records.collection import Collection
-from psdb_store.records.excerpts import ScanCache
 from psdb_store.records.read_view import ReadView
+from psdb_store.records.scan_cache import ScanCache
 from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.open import OpenTransactions
 from psdb_store.write_unit import WriteUnit
@@ -158,10 +158,8 @@ class Engine:
             await self.committed(self.raft_log.begin_term(self.member.term))
         if options.background:
             self.schedule.begin(self._checkpoint_in_background)
-            warm_up_task = warm_up(
-                self.world, self.record_cache, self.catalog, options.slice_documents
-            )
-            self._warm_up_task = asyncio.get_running_loop().create_task(warm_up_task)
+            warming = warm_up(self.world, self.record_cache, self.catalog, options.slice_documents)
+            self._warm_up_task = asyncio.get_running_loop().create_task(warming)
 
     @property
     def is_closed(self) -> bool:
@@ -234,10 +232,10 @@ class Engine:
         return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by)
 
     def set_options(
-        self, c: Collection, options: Document, asked: Document | None = None
+        self, c: Collection, options: Document, requested: Document | None = None
     ) -> Coroutine[Any, Any, bool]:
         """Replace a collection's options (`collMod`); return False if they changed meanwhile."""
-        return self._changes.set_options(c, c.ns, c.options, options, asked or {})
+        return self._changes.set_options(c, c.ns, c.options, options, requested or {})
 
     def create_index(
         self,
@@ -324,9 +322,9 @@ class Engine:
         finally:
             del waiter  # break the cycle future -> exception -> traceback -> frame
 
-    def fail_disk(self, error: BaseException, what: str) -> None:
-        """Reject all further writes because `what` could not be written to disk."""
-        self.writer.fail(disk_failure(error, what))
+    def fail_disk(self, error: BaseException, subject: str) -> None:
+        """Reject all further writes because `subject` could not be written to disk."""
+        self.writer.fail(disk_failure(error, subject))
 
     # -- read views and history ------------------------------------------------------------------
 
@@ -366,7 +364,7 @@ class Engine:
         try:
             await self.checkpointer.run()
             self.transactions.prune_removed_namespaces()
-            self.log.debug(1, 7100011, "A checkpoint is done", index=self.commit_index)
+            self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")
             self.writer.fail(failure)
@@ -378,7 +376,7 @@ class Engine:
         except MongoError as error:
             # A failure caused by a step-down is harmless: the next checkpoint saves the state.
             log = self.log.info if self.writer.failure is None else self.log.error
-            log(7100004, "A checkpoint failed", error=error.message)
+            log(7100004, "Checkpoint failed", error=error.message)
 
     def stats(self) -> Document:
         """Return the metrics for `serverStatus`. Sizes are in bytes."""

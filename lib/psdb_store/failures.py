@@ -26,7 +26,7 @@ def newer_format(path: str, found: object, known: int) -> MongoError:
     """Return the error for a file written by a newer version of PSDB."""
     return MongoError(
         Code.UNSUPPORTED_FORMAT,
-        f"{path}: format {found!r} is not known to this version of PSDB, which reads {known}",
+        f"{path}: format {found!r} is not supported by this version of PSDB, which reads {known}",
     )
 
 
@@ -34,19 +34,20 @@ def unknown_kind(index: int, kind: str) -> MongoError:
     """Return the error for a log entry whose kind this version cannot apply."""
     return MongoError(
         Code.UNSUPPORTED_FORMAT,
-        f"log entry {index} is of kind '{kind}', which this version of PSDB cannot carry out",
+        f"log entry {index} has kind '{kind}', which this version of PSDB cannot apply",
     )
 
 
-def disk_failure(error: BaseException, what: str) -> MongoError:
-    """Return the fatal error that all writes get after `what` could not be written."""
+def disk_failure(error: BaseException, subject: str) -> MongoError:
+    """Return the fatal error that all writes get after `subject` could not be written."""
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return MongoError(
             Code.OUT_OF_DISK_SPACE,
-            f"{what} could not be written, no space left on device; "
+            f"{subject} could not be written, no space left on device; "
             "writes are refused until the server is restarted",
         )
     return MongoError(
         Code.LOG_WRITE_FAILED,
-        f"{what} could not be written ({error}); writes are refused until the server is restarted",
+        f"{subject} could not be written ({error}); "
+        "writes are refused until the server is restarted",
     )

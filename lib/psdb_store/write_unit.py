@@ -24,7 +24,7 @@ from psdb_store.indexes.maintenance import plan_change, plan_keys
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
-from psdb_store.records.batches import insert_batch, supports_batch_insert
+from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
 from psdb_store.records.record import NOT_PLAIN, Record

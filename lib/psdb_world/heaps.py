@@ -72,5 +72,5 @@ class Glibc:
 
 def resident_bytes() -> int:
     """Return the resident set size of this process."""
-    with open(_STATM, encoding="ascii") as file:  # noqa: PTH123 -- a port of the world
+    with open(_STATM, encoding="ascii") as file:  # noqa: PTH123 -- this module owns the call
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from psdb_world.log import Logger, make_logger
-from psdb_world.log_lines import FieldBuilder, RecentLines, TextRenderer, as_json
+from psdb_world.log_format import FieldBuilder, RecentLines, TextRenderer, as_json
 from psdb_world.ports import Clock
 
 VERBOSITY_MAX: Final = 5
@@ -183,7 +183,7 @@ class RealLog:
 
     def _report_lost(self, lines: int) -> None:
         self.logger.bind(component="CONTROL").warning(
-            7100009, "Lines are missing here: they could not be written", lines=lines
+            7100009, "Log lines were dropped because they could not be written", lines=lines
         )
 
     # -- verbosity ----------------------------------------------------------------------------

@@ -181,19 +181,19 @@ class Disk(Protocol):
         """Whether syncs are performed (`--durability`)."""
         ...
 
-    def is_quick(self, thread: str) -> bool:
+    def is_fast(self, thread: str) -> bool:
         """Return whether the named thread is idle and its recent disk operations were fast.
 
-        If so, the caller may run a short operation inline with `here`.
+        If so, the caller may run a short operation inline with `run_inline`.
         """
         ...
 
-    def here(self, thread: str, work: Callable[[], T]) -> T:
-        """Run the named thread's `work` inline. Allowed only while `is_quick` is true."""
+    def run_inline(self, thread: str, work: Callable[[], T]) -> T:
+        """Run the named thread's `work` inline. Allowed only while `is_fast` is true."""
         ...
 
-    def append_here(self, thread: str, file: DiskFile, data: bytes) -> bool:
-        """Write and sync inline if the named thread `is_quick`; return whether that was done."""
+    def append_inline(self, thread: str, file: DiskFile, data: bytes) -> bool:
+        """Write and sync inline if the named thread `is_fast`; return whether that was done."""
         ...
 
 
@@ -317,7 +317,7 @@ class Memory(Protocol):
 
 
 def _no_secrets(_size_bytes: int) -> bytes:
-    raise RuntimeError("this world was made without a source of secrets")
+    raise RuntimeError("this World has no secure random source")
 
 
 class World(Struct, frozen=True):

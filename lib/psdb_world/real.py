@@ -24,7 +24,7 @@ from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import RealLog
 from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, World
-from psdb_world.worker import QUICK_RUN, Worker
+from psdb_world.worker import FAST_STREAK_MIN, Worker
 
 if TYPE_CHECKING:
     from psdb_world.heaps import Glibc
@@ -164,7 +164,7 @@ class RealDisk:
 
     def __init__(self, *, durable: bool = True) -> None:
         self.durable = durable
-        self._quick_run = QUICK_RUN if durable else 1
+        self._fast_streak_min = FAST_STREAK_MIN if durable else 1
         self._workers: dict[str, Worker] = {}
 
     def open(self, path: str) -> DiskFile:
@@ -173,7 +173,7 @@ class RealDisk:
 
     def open_nameless(self) -> DiskFile:
         """Create a temporary file and unlink it."""
-        directory = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- nobody can guess the name
+        directory = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- the name is random
         path = f"{directory}/psdb-{os.getpid()}-{secrets.token_hex(16)}"
         file = RealFile(path)
         os.unlink(path)
@@ -272,31 +272,31 @@ class RealDisk:
             worker = self._workers[thread] = Worker(f"disk-{thread}")
         return worker.submit(work)
 
-    def is_quick(self, thread: str) -> bool:
+    def is_fast(self, thread: str) -> bool:
         """Return whether a thread is idle and its recent operations took under a millisecond."""
         worker = self._workers.get(thread)
         return (
             worker is not None
             and not worker.unfinished
-            and worker.quick_run >= self._quick_run
+            and worker.fast_streak >= self._fast_streak_min
             and FILES.is_full  # otherwise the work might block waiting for a descriptor
         )
 
-    def here(self, thread: str, work: Callable[[], T]) -> T:
+    def run_inline(self, thread: str, work: Callable[[], T]) -> T:
         worker, begin = self._workers[thread], time.monotonic()
-        assert not worker.unfinished, "work would overtake what is queued"
+        assert not worker.unfinished, "inline work would overtake queued work"
         result = work()
-        worker.took(time.monotonic() - begin)
+        worker.record_duration(time.monotonic() - begin)
         return result
 
-    def append_here(self, thread: str, file: DiskFile, data: bytes) -> bool:
+    def append_inline(self, thread: str, file: DiskFile, data: bytes) -> bool:
         worker = self._workers.get(thread)
-        if worker is None or worker.unfinished or worker.quick_run < self._quick_run:
+        if worker is None or worker.unfinished or worker.fast_streak < self._fast_streak_min:
             return False
         begin = time.monotonic()
         file.write(data)
         file.fdatasync()
-        worker.took(time.monotonic() - begin)
+        worker.record_duration(time.monotonic() - begin)
         return True
 
     def close(self, timeout_seconds: float = 5.0) -> None:

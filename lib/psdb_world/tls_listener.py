@@ -115,7 +115,7 @@ class TlsListener:
             error={
                 "code": 141,
                 "codeName": "SSLHandshakeFailed",
-                "errmsg": str(error) or "it took too long",
+                "errmsg": str(error) or "the handshake timed out",
             },
             remote=remote,
         )

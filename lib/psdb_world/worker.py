@@ -12,9 +12,9 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 
-QUICK_SECONDS: Final = 0.001
+FAST_SECONDS: Final = 0.001
 """Work that takes longer than this is too slow to run on the event loop thread."""
-QUICK_RUN: Final = 8
+FAST_STREAK_MIN: Final = 8
 """Consecutive fast operations after which a worker's work may run inline."""
 
 
@@ -31,7 +31,7 @@ class Worker:
         self._done: deque[tuple[asyncio.Future[Any], Any, BaseException | None]] = deque()
         self._woken = False
         self.unfinished = 0
-        self.quick_run = 0
+        self.fast_streak = 0
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
@@ -43,13 +43,13 @@ class Worker:
         self._queue.put((work, future, loop))
         return future
 
-    def took(self, seconds: float) -> None:
+    def record_duration(self, seconds: float) -> None:
         """Record a duration. A slight overrun is penalized little: it is usually CPU contention."""
-        if seconds >= QUICK_SECONDS:
-            left = self.quick_run - int(seconds / QUICK_SECONDS) - 1
-            self.quick_run = left if left >= QUICK_RUN else 0
-        elif self.quick_run < 2 * QUICK_RUN:
-            self.quick_run += 1
+        if seconds >= FAST_SECONDS:
+            left = self.fast_streak - int(seconds / FAST_SECONDS) - 1
+            self.fast_streak = left if left >= FAST_STREAK_MIN else 0
+        elif self.fast_streak < 2 * FAST_STREAK_MIN:
+            self.fast_streak += 1
 
     def stop(self, timeout_seconds: float) -> None:
         """Stop the thread after its queued work."""
@@ -66,7 +66,7 @@ class Worker:
                 result = work()
             except BaseException as error:  # noqa: BLE001 -- raised where the work is awaited
                 failure = error
-            self.took(time.monotonic() - begin)
+            self.record_duration(time.monotonic() - begin)
             self._done.append((future, result, failure))
             if not self._woken:
                 self._woken = True

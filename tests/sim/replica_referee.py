@@ -23,7 +23,7 @@ from psdb_shardsvr.replication.transport import Transport
 from psdb_store.files.snapshot import Incoming
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
-from psdb_store.log.lines import is_sound, line_hash
+from psdb_store.log.lines import has_valid_checksum, line_hash
 from psdb_store.log.segments import Position, entry_index, entry_term
 from psdb_store.records.sessions import unpack_runs
 from psdb_store.state_machine import StateMachine
@@ -180,7 +180,7 @@ class Referee:
             if "/journal/" not in path:
                 continue
             for line in files[path].split(b"\n"):
-                index = entry_index(line) if is_sound(line) else 0
+                index = entry_index(line) if has_valid_checksum(line) else 0
                 if 0 < index <= end.index:
                     log[index] = (entry_term(line), line_hash(line))
         for index, (term, hash_) in log.items():

@@ -373,17 +373,17 @@ class SimDisk:
 
     durable = True
 
-    def is_quick(self, thread: str) -> bool:
+    def is_fast(self, thread: str) -> bool:
         """Return true half the time when idle, to exercise both inline and threaded writes."""
         busy = self.dead or self.hung.get(thread) or self._jobs.get(thread)
         idle = not busy and not self.sync_seconds
         return idle and self._random.random() < 0.5
 
-    def here(self, thread: str, work: Callable[[], T]) -> T:
+    def run_inline(self, thread: str, work: Callable[[], T]) -> T:
         return work()
 
-    def append_here(self, thread: str, file: Any, data: bytes) -> bool:
-        if not self.is_quick(thread):
+    def append_inline(self, thread: str, file: Any, data: bytes) -> bool:
+        if not self.is_fast(thread):
             return False
         file.write(data)
         file.fdatasync()

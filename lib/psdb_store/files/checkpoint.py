@@ -251,7 +251,7 @@ class Checkpointer:
         if self._engine.state.undone != capture.undone:
             raise MongoError(
                 Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
-                "the checkpoint holds writes that were undone",
+                "the checkpoint contains writes that were rolled back",
             )
 
     # -- appending -------------------------------------------------------------------------------

@@ -25,7 +25,7 @@ import orjson
 from psdb_base.extjson import EXACT
 from psdb_base.values import MISSING
 from psdb_store.failures import StorageDamagedError, newer_format
-from psdb_store.log.lines import PREFIX_BYTES, is_sound, seal
+from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, seal
 from psdb_world.ports import Disk, DiskFile
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ def truncate_excess(disk: Disk, path: str, size: int) -> None:
 def check_exists(disk: Disk, path: str) -> None:
     """Raise StorageDamagedError if a file listed in the manifest is missing."""
     if not disk.exists(path):
-        raise StorageDamagedError(path, 0, "the file is missing, the manifest names it")
+        raise StorageDamagedError(path, 0, "the file is missing but the manifest lists it")
 
 
 async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int) -> blake2b:
@@ -152,7 +152,7 @@ async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int)
     async for block in blocks(disk, path, entry["bytes"], block_bytes):
         for line in block.split(b"\n")[: block.count(b"\n")]:
             number += 1
-            if not is_sound(line):
+            if not has_valid_checksum(line):
                 raise StorageDamagedError(path, number, "the line is damaged (checksum)")
         if not block.endswith(b"\n"):
             raise StorageDamagedError(path, number + 1, "the line is incomplete")

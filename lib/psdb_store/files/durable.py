@@ -8,19 +8,19 @@ from typing import Any
 import orjson
 
 from psdb_store.failures import StorageDamagedError, newer_format
-from psdb_store.log.lines import is_sound, seal
+from psdb_store.log.lines import has_valid_checksum, seal
 from psdb_world.ports import Disk
 
 
 def make_durable_dirs(disk: Disk, path: str) -> None:
     """Create a directory and its missing parents, and fsync the parent of each."""
-    made: list[str] = []
+    missing: list[str] = []
     while path and not disk.exists(path):
-        made.append(path)
+        missing.append(path)
         path = posixpath.dirname(path)
-    if made:
-        disk.make_dirs(made[0])
-    for name in reversed(made):
+    if missing:
+        disk.make_dirs(missing[0])
+    for name in reversed(missing):
         disk.fsync_dir(posixpath.dirname(name) or ".")
 
 
@@ -56,7 +56,7 @@ def read_metadata_file(
 
 def parse_metadata_line(path: str, line: bytes, kind: str, known_format: int) -> dict[str, Any]:
     """Parse a metadata file's line, without its newline. Raises like `read_metadata_file`."""
-    if not is_sound(line):
+    if not has_valid_checksum(line):
         raise StorageDamagedError(path, 1, "the file is damaged (checksum)")
     content: dict[str, Any] = orjson.loads(line)
     if content.get("psdb") != kind:

@@ -211,7 +211,7 @@ class _Loader:
         self._id_keys: list[bytes] = []  # one per line; empty for a deletion
         self._ascends = True  # no line has replaced or deleted another, so `c.ids` is current
         self._c = c
-        self._home = cached_file
+        self._cached_file = cached_file
         self._at = at
         self._lazy = lazy
         self._offset = 0
@@ -267,7 +267,7 @@ class _Loader:
         else:
             ids = [line.o.id for line in parsed]
         self._add_ids(rids, id_keys(ids, self._c.collation, has_tags=has_tags), ascends=ascends)
-        self._home.offsets.put_all(rids, offsets)
+        self._cached_file.offsets.put_all(rids, offsets)
         return True
 
     def _still_ascending(self, rids: list[int]) -> bool:
@@ -286,7 +286,7 @@ class _Loader:
         self._id_keys += keys
 
     def _are_new(self, rids: list[int]) -> bool:
-        return len(set(rids)) == len(rids) and not any(map(self._home.offsets.has, rids))
+        return len(set(rids)) == len(rids) and not any(map(self._cached_file.offsets.has, rids))
 
     def _load_line(self, line: bytes, parsed: Line, offset: int) -> None:
         rid, value = parsed.rid, parsed.o
@@ -299,18 +299,18 @@ class _Loader:
         else:
             raw, doc, plain = read_document(value, tag_count)
             record = Record(
-                rid, raw, self._at, doc=None if plain else NOT_PLAIN, cached_file=self._home
+                rid, raw, self._at, doc=None if plain else NOT_PLAIN, cached_file=self._cached_file
             )
         self._add_ids([rid], [self._c.key_of(doc, rid)], ascends=self._still_ascending([rid]))
         if record is not None:
             self._resident[rid] = record
         if self._indexes:
-            if self._home.offsets.has(rid):
+            if self._cached_file.offsets.has(rid):
                 self._index_new()
                 self._index_replacement(rid, doc)
             else:
                 self._unindexed[rid] = doc
-        self._home.offsets.put(rid, offset)
+        self._cached_file.offsets.put(rid, offset)
 
     def _index_new(self) -> None:
         """Compute the index entries of the documents whose record ids were new."""
@@ -351,7 +351,7 @@ class _Loader:
         self._index_new()
         self._add_ids([rid], [b""], ascends=False)
         self._key_errors.pop(rid, None)
-        if self._indexes and self._home.offsets.has(rid):
+        if self._indexes and self._cached_file.offsets.has(rid):
             self._replacements[rid] = [[] for _ in self._indexes]
 
     def finish(self, data_size_bytes: int) -> None:
@@ -362,11 +362,11 @@ class _Loader:
         resident = list(self._resident.values())
         records: MutableMapping[int, Record] = self._resident
         if self._lazy:
-            records = LazyRecordMap(rids, self._at, self._home)
+            records = LazyRecordMap(rids, self._at, self._cached_file)
             records.update(self._resident)
         else:
             data_size_bytes = sum([len(record.raw) for record in resident])
-        self._home.register_loaded(resident, len(rids), data_size_bytes)
+        self._cached_file.register_loaded(resident, len(rids), data_size_bytes)
         self._c.load(records, packed(rids), data_size_bytes)
         for number, index in enumerate(self._indexes):
             index.fill(self._final_entries(self._entries[number], number))

@@ -137,7 +137,7 @@ class Incoming:
             file["path"] = f"{posixpath.dirname(file['path'])}/{number:08d}.jsonl"
             if not is_data_path(file["path"]):
                 raise MongoError(
-                    Code.OPERATION_FAILED, f"the snapshot names a path outside: {file['path']}"
+                    Code.OPERATION_FAILED, f"the snapshot has an invalid path: {file['path']}"
                 )
         self.manifest["nextFile"] = next_file_number()
         self._open: tuple[int, DiskFile] | None = None
@@ -157,7 +157,7 @@ class Incoming:
             self._open = number, self._disk.open(path)
         file = self._open[1]
         if file.size() != offset:
-            raise MongoError(Code.OPERATION_FAILED, "a piece of the snapshot is missing")
+            raise MongoError(Code.OPERATION_FAILED, "a chunk of the snapshot is missing")
         file.write(data)
 
     def _check_engine_open(self) -> None:

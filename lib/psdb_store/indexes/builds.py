@@ -15,10 +15,10 @@ from typing import Final, TypeAlias
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import restriction_error
-from psdb_store.indexes.entries import Runs
+from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
@@ -41,7 +41,7 @@ async def build(
     c.building[index.name] = index
     c.index_list_changed()
     index.removed = removed = set[bytes]()
-    runs, done = Runs(), 0
+    runs, done = SortedRuns(), 0
     step = max(1, slice_documents // _YIELDS_PER_BATCH)
     for records in c.batches(slice_documents):
         for start in range(0, len(records), step):
@@ -204,5 +204,5 @@ def check_index(c: Collection, index: Index) -> list[str]:
     if missing:
         problems.append(f"{missing} entries missing in index {index.name}")
     if extra:
-        problems.append(f"{extra} entries too many in index {index.name}")
+        problems.append(f"{extra} extra entries in index {index.name}")
     return problems

@@ -19,7 +19,7 @@ from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.describe import text_of
-from psdb_store.indexes.entries import Entries
+from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
 from psdb_store.latch import Latch
 
@@ -98,7 +98,7 @@ class Index:
         self._masks: list[int] = [0] * len(spec["key"])
         self._make_keys = make_keys
         self.key_fields = _key_fields(spec, kind, partial)
-        self._tree: Entries | None = None
+        self._tree: BTree | None = None
         self.update_spec(spec)
 
     def update_spec(self, spec: Document) -> None:
@@ -315,7 +315,7 @@ class Index:
     def fill(self, entries: list[bytes]) -> None:
         """Replace the contents with encoded entries, given in any order."""
         entries.sort()
-        self._tree = Entries(entries) if entries else None
+        self._tree = BTree(entries) if entries else None
 
     def entries(self) -> Iterator[bytes]:
         """Yield all entries in order, for validation."""
@@ -325,9 +325,9 @@ class Index:
         """Return whether the index has an entry for this key and record."""
         return key + rid.to_bytes(_RID_BYTES, "big") in self._ordered()
 
-    def _ordered(self) -> Entries:
+    def _ordered(self) -> BTree:
         if self._tree is None:
-            self._tree = Entries([])
+            self._tree = BTree([])
         return self._tree
 
 
@@ -374,7 +374,7 @@ class IdIndex(Index):
             return int(low in self._ids) if high[:-1] == low else len(self._ids)
         return super().count(low, high)
 
-    def _ordered(self) -> Entries:
+    def _ordered(self) -> BTree:
         if self._tree is None:
             self.fill([key + rid.to_bytes(_RID_BYTES, "big") for key, rid in self._ids.items()])
         return super()._ordered()

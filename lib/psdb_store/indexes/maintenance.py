@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import restriction_error
 from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
 
 

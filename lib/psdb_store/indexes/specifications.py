@@ -19,7 +19,7 @@ from psdb_base.limits import INDEX_FIELDS_MAX, INDEXES_PER_COLLECTION_MAX
 from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
 from psdb_query.numeric import as_integer
-from psdb_store.indexes import special_specifications
+from psdb_store.indexes import text_geo_specifications
 from psdb_store.indexes.collations import full_collation
 from psdb_store.indexes.wildcard_specifications import check_wildcard
 
@@ -165,7 +165,7 @@ def check(
             continue
         result[name] = value
     _normalize_collation(result, collection_collation, kind)
-    return special_specifications.normalize(result, kind)
+    return text_geo_specifications.normalize(result, kind)
 
 
 def _normalize_collation(

@@ -26,8 +26,8 @@ from bson.timestamp import Timestamp
 from psdb_base.extjson import from_json
 from psdb_base.session_id import SessionId
 from psdb_store.failures import unknown_kind
+from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.builds import index_entries, record_entries
-from psdb_store.indexes.entries import Runs
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.lines import line_hash
@@ -107,7 +107,7 @@ class Applier:
             index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
             if isinstance(index, IdIndex):
                 continue
-            runs = Runs()
+            runs = SortedRuns()
             for records in c.batches(slice_documents):
                 runs.extend(record_entries(index, records))
                 await asyncio.sleep(0)

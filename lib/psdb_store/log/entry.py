@@ -258,8 +258,8 @@ def entry_fields(
         b'"index":%d,"term":%d,"time":{"$timestamp":{"t":%d,"i":%d}},"wall":%d,"commit":%d,'
         b'%b,"effects":[%b]'
         % (
-            index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _kind_fields(format_, kind,
-            by), effects,
+            index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit,
+            _kind_fields(format_, kind, by), effects,
         )
     )  # fmt: skip
     if session is None:
@@ -267,7 +267,7 @@ def entry_fields(
     if format_ == 1 and not session.lsid.is_plain:
         raise MongoError(
             Code.UNSUPPORTED_FORMAT,
-            "a member of the replica set is of an older version, which knows no such session",
+            "a replica set member runs an older version that does not support this kind of session",
         )
     commit_time = session.commit_time
     return b'%b,"lsid":%b,"txnNumber":%d,"statements":%b%b' % (

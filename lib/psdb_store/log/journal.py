@@ -25,7 +25,7 @@ from psdb_base.marks import Marks
 from psdb_store.failures import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
-from psdb_store.log.lines import is_sound, line_hash, seal
+from psdb_store.log.lines import has_valid_checksum, line_hash, seal
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
     FORMAT,
@@ -140,7 +140,7 @@ class Journal:
         line = seal(rest + self._link)
         data = self._marker + line
         try:
-            if len(data) <= self.write_through_bytes and self._disk.append_here(
+            if len(data) <= self.write_through_bytes and self._disk.append_inline(
                 THREAD, self._file, data
             ):
                 return line[:-1]
@@ -176,10 +176,10 @@ class Journal:
         if self.failure is not None:
             raise self.failure.copy()
         index = self.end.index + 1
-        if not is_sound(bare) or entry_index(bare) != index:
-            raise MongoError(Code.OPERATION_FAILED, f"this is not the line of entry {index}")
+        if not has_valid_checksum(bare) or entry_index(bare) != index:
+            raise MongoError(Code.OPERATION_FAILED, f"the line of entry {index} is invalid")
         if entry_previous(bare) != self.end.hash:
-            raise MongoError(Code.OPERATION_FAILED, f"entry {index} is of another history")
+            raise MongoError(Code.OPERATION_FAILED, f"entry {index} breaks the hash chain")
         if entry_format(bare) > FORMAT:
             raise newer_format(f"log entry {index}", entry_format(bare), FORMAT)
         self._enqueue(index, entry_term(bare), bare + b"\n", bare)
@@ -219,11 +219,8 @@ class Journal:
 
     def release(self) -> None:
         """End a `hold`, and flush the pending entries or schedule their flush."""
-        has_single_writer, self._is_held, self.has_single_writer = (
-            self.has_single_writer,
-            False,
-            False,
-        )
+        has_single_writer = self.has_single_writer
+        self._is_held = self.has_single_writer = False
         if self._pending and has_single_writer and self.options.alone:
             self.flush_inline()
         if self._pending:
@@ -266,11 +263,11 @@ class Journal:
 
     def flush_inline(self) -> None:
         """Write the pending entries on the event loop thread, if the disk is known to be fast."""
-        if self._pending and self._writing is None and self._disk.is_quick(THREAD):
+        if self._pending and self._writing is None and self._disk.is_fast(THREAD):
             lines, first, end = self._take_pending()
             work = self._prepare(lines, first)
             try:
-                self._file = self._disk.here(THREAD, work)
+                self._file = self._disk.run_inline(THREAD, work)
             except OSError as error:
                 self._fail(error)
             else:

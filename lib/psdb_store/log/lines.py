@@ -26,7 +26,7 @@ def seal(rest: bytes) -> bytes:
     return b"".join((b'{"c":"', hexlify(crc32(rest).to_bytes(4)), b'",', rest, b"\n"))
 
 
-def is_sound(line: bytes) -> bool:
+def has_valid_checksum(line: bytes) -> bool:
     """Return whether a line, given without its newline, has a valid checksum."""
     return line[:PREFIX_BYTES] == b'{"c":"%08x",' % crc32(memoryview(line)[PREFIX_BYTES:])
 

@@ -229,7 +229,7 @@ class LogWriter:
         by: str = "",
     ) -> TailEntry:
         """Append an entry. `at` is its timestamp, if the effects already have one."""
-        assert not self.is_closed, "a store that is closed takes no entries"
+        assert not self.is_closed, "append to a closed engine"
         journal, state, schedule = self._journal, self._state, self._schedule
         before = journal.end
         index = before.index + 1
@@ -269,7 +269,7 @@ class LogWriter:
             return
         self.failure = self.refusal = error
         self._log.error(
-            7100003, "The disk failed, writes are refused from now on", error=error.message
+            7100003, "Disk write failed; rejecting all further writes", error=error.message
         )
         self._schedule.stop()
         for entry in self._state.versions.tail:

@@ -73,7 +73,7 @@ class RaftLog:
             except Exception as error:
                 # A committed entry could not be applied, so memory no longer matches the log.
                 self._writer.fail(
-                    MongoError(Code.INTERNAL_ERROR, f"a committed entry failed: {error!r}")
+                    MongoError(Code.INTERNAL_ERROR, f"cannot apply a committed entry: {error!r}")
                 )
                 raise
 
@@ -106,9 +106,9 @@ class RaftLog:
     async def truncate_to(self, index: int) -> None:
         """Roll back and remove the entries after `index`, which conflict with the leader's log."""
         state = self._state
-        assert index >= state.versions.commit_index, "what is committed is never undone"
+        assert index >= state.versions.commit_index, "truncation of a committed entry"
         position = state.drop_above(index)
-        error = MongoError(Code.PRIMARY_STEPPED_DOWN, "the write was undone: office was lost")
+        error = MongoError(Code.PRIMARY_STEPPED_DOWN, "the write was rolled back after a step-down")
         state.waiters.interrupt(index, error)
         if position != self._journal.end:
             await self._journal.truncate(position)

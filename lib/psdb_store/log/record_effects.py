@@ -12,7 +12,7 @@ from psdb_store.files.document_json import read_all_plain, read_document
 from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
-from psdb_store.records.batches import insert_batch, supports_batch_insert
+from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied
 from psdb_store.records.record import NOT_PLAIN, Record

@@ -280,11 +280,11 @@ def report(world: World, opened: RecoveredJournal, catalog: Catalog, started: fl
     if opened.cut is not None and opened.cut[2] != ONLY_PADDING:
         path, line, reason = opened.cut
         log.warning(
-            7100001, "Cut the journal at an incomplete write", file=path, line=line, reason=reason
+            7100001, "Truncated the journal at a torn write", file=path, line=line, reason=reason
         )
     log.info(
         7100002,
-        "Data files and journal are loaded",
+        "Recovery completed",
         collections=len(catalog.by_uuid),
         documents=sum(c.count for c in catalog.all()),
         entriesReplayed=len(opened.lines),

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from psdb_store.failures import StorageDamagedError
-from psdb_store.log.lines import is_sound, line_hash
+from psdb_store.log.lines import has_valid_checksum, line_hash
 from psdb_store.log.segments import Segment, entry_index, entry_previous
 from psdb_world.ports import Disk
 
@@ -90,7 +90,7 @@ class SegmentReader:
             start = offset - len(rest)
             rest = pieces.pop()
             for line in pieces:
-                if not is_sound(line):
+                if not has_valid_checksum(line):
                     raise StorageDamagedError(path, 0, f"damage at byte {start}")
                 index = entry_index(line)
                 if index:

@@ -26,14 +26,14 @@ from msgspec import Struct
 
 from psdb_base.marks import Marks
 from psdb_store.failures import StorageDamagedError, newer_format
-from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, is_sound, line_hash, seal
+from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, line_hash, seal
 
 FORMAT: Final = 3
 """The newest entry format; `entry` describes the differences."""
 WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
-ONLY_PADDING: Final = "the file ends in blanks"
+ONLY_PADDING: Final = "the file ends in padding"
 
 _ENTRY: Final = b'"index":'
 _LOCAL: Final = b'"local":'
@@ -122,7 +122,7 @@ def marker_line(durable: int, commit: int) -> bytes:
 
 def parse_header(path: str, line: bytes) -> Segment | None:
     """Parse a header line without its newline; None if it is corrupt or not a header."""
-    if not is_sound(line) or not line.startswith(_HEADER, PREFIX_BYTES):
+    if not has_valid_checksum(line) or not line.startswith(_HEADER, PREFIX_BYTES):
         return None
     header: dict[str, Any] = orjson.loads(line)
     if header["format"] not in range(1, FORMAT + 1):
@@ -184,10 +184,10 @@ def durable_evidence(data: bytes) -> int:
     """
     evidence = 0
     for found in _LOCAL_SHAPE.finditer(data):
-        if is_sound(found[0][:-1]):
+        if has_valid_checksum(found[0][:-1]):
             evidence = max(evidence, int(found[1]))
     header = data.partition(b"\n")[0]
-    if header.startswith(_HEADER, PREFIX_BYTES) and is_sound(header):
+    if header.startswith(_HEADER, PREFIX_BYTES) and has_valid_checksum(header):
         evidence = max(evidence, int(orjson.loads(header)["previousIndex"]))
     return evidence
 
@@ -229,7 +229,7 @@ class Scan:
             self.bad = (path, complete + 1, offset, reason)
 
     def _line(self, line: bytes, segment: Segment, offset: int) -> str:
-        if not is_sound(line):
+        if not has_valid_checksum(line):
             return "the line is damaged (checksum)"
         if line.startswith(_LOCAL, PREFIX_BYTES):
             self.commit = max(self.commit, orjson.loads(line)["local"]["commit"])

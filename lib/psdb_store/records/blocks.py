@@ -1,8 +1,8 @@
 """Columnar blocks: records with adjacent ids, and the columns that collection scans filter on.
 
 Looking up each record and extracting a field costs more than evaluating the filter, so scans cache
-both as lists (see `excerpts`). An insert or delete invalidates the block. An update only marks the
-record, and the next scan refreshes its values.
+both as lists (see `scan_cache`). An insert or delete invalidates the block. An update only marks
+the record, and the next scan refreshes its values.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ class Block:
     def places_after(self, rid: int) -> range:
         """Return the positions of the records whose id is greater than `rid`."""
         records = self.records
-        is_whole = not records or records[0].rid > rid
-        return range(0 if is_whole else bisect_right(records, rid, key=_RID), len(records))
+        from_start = not records or records[0].rid > rid
+        return range(0 if from_start else bisect_right(records, rid, key=_RID), len(records))
 
     def add_columns(self, documents: list[Document], paths: frozenset[str]) -> None:
         """Build the columns that are missing for `paths`."""
@@ -83,13 +83,13 @@ class Block:
         """Refresh the columns of updated records; return False if they must be rebuilt."""
         if not self._changed:
             return True
-        places, self._changed = sorted(set(self._changed)), []
-        records = [self.records[position] for position in places]
+        positions, self._changed = sorted(set(self._changed)), []
+        records = [self.records[position] for position in positions]
         newer = columns_of([record.peek() for record in records], self.columns)
         self.size_bytes += sum(
             [_bytes_of(column, records) - _COLUMN_BYTES for column in newer.values()]
         )
-        return all(self.columns[path].patch(places, column) for path, column in newer.items())
+        return all(self.columns[path].patch(positions, column) for path, column in newer.items())
 
 
 def _bytes_of(column: Column, records: list[Record]) -> int:

@@ -22,9 +22,9 @@ from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.blocks import BLOCK_BITS, Block
-from psdb_store.records.excerpts import ScanCache
 from psdb_store.records.lazy_record_map import LazyRecordMap
 from psdb_store.records.record import DOCUMENT_CACHE, Record, documents_of
+from psdb_store.records.scan_cache import ScanCache
 
 if TYPE_CHECKING:
     from psdb_store.transactions.write_intents import WriteIntents

@@ -29,7 +29,7 @@ class LazyRecordMap(MutableMapping[int, Record]):
     def __init__(self, rids: list[int], at: int, cached_file: CachedFile) -> None:
         """Initialize from the sorted ids of a file's records, which all have timestamp `at`."""
         self.loaded: dict[int, Record] = {}
-        self._at, self._home = at, cached_file
+        self._at, self._cached_file = at, cached_file
         self._pages: dict[int, list[int]] = {}
         start = 0
         while start < len(rids):
@@ -45,7 +45,9 @@ class LazyRecordMap(MutableMapping[int, Record]):
     def _load_page(self, rid: int) -> dict[int, Record]:
         rids = self._pages.pop(rid >> _PAGE_BITS, None)
         if rids is not None:
-            self.loaded.update(zip(rids, evicted_records(rids, self._at, self._home), strict=True))
+            self.loaded.update(
+                zip(rids, evicted_records(rids, self._at, self._cached_file), strict=True)
+            )
         return self.loaded
 
     def __getitem__(self, rid: int) -> Record:

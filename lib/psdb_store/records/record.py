@@ -145,7 +145,7 @@ class DocumentCache:
             self._bytes -= len(oldest.raw)
 
     def clear_if_stale(self, removed: int) -> None:
-        """Clear the cache if the `removed` records just removed could be a large part of it."""
+        """Clear the cache after `removed` records were purged, if they may fill much of it."""
         if removed * 4 > len(self._records):
             for record in self._records:
                 record.doc = None

@@ -23,7 +23,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_store.failures import StorageDamagedError
 from psdb_store.files.data_file import line_rid, parse_lines
 from psdb_store.files.document_json import read_document
-from psdb_store.log.lines import have_valid_checksums, is_sound
+from psdb_store.log.lines import has_valid_checksum, have_valid_checksums
 from psdb_store.records.record import EvictedRecord, Record
 from psdb_world.ports import Disk, DiskFile
 
@@ -173,7 +173,7 @@ class CachedFile:
         path: The data file, relative to the dbpath.
         offsets: The offset of each record's line.
         resident_bytes: BSON size of this file's evictable records in memory.
-        evicted: Number of evicted records.
+        evicted_count: Number of evicted records.
         evicted_bytes: Their total BSON size.
     """
 
@@ -341,7 +341,7 @@ class CachedFile:
             wrong = next(
                 record
                 for record, line in zip(records, lines, strict=True)
-                if not is_sound(line) or line_rid(line) != (record.rid, False)
+                if not has_valid_checksum(line) or line_rid(line) != (record.rid, False)
             )
             raise self._corruption(self.offsets.get(wrong.rid), "the line is damaged (checksum)")
         values = [parsed_line.o for parsed_line in parsed]

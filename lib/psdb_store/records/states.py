@@ -9,7 +9,7 @@ concerns or transactions. There are four kinds:
   index, so like the latest state it is stable only between two awaits. If nothing is uncommitted,
   it delegates to the collection.
 - `Snapshot` is the state at a fixed cluster time.
-- `Staged` is a snapshot plus the uncommitted writes of one transaction.
+- `StagedCollection` is a snapshot plus the uncommitted writes of one transaction.
 """
 
 from __future__ import annotations

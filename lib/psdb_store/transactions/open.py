@@ -116,8 +116,8 @@ class OpenTransactions:
         if self._blocked and (c.ns in self._blocked or c.db in self._blocked):
             raise MongoError(
                 Code.LOCK_TIMEOUT,
-                f"Unable to acquire IX lock on '{{Collection : {c.ns}}}': a change of it waits for "
-                "other transactions",
+                f"Unable to acquire IX lock on '{{Collection : {c.ns}}}': a catalog change is "
+                "waiting for other transactions",
             )
 
     # -- dropped and renamed namespaces ----------------------------------------------------------

@@ -103,7 +103,7 @@ class Prepared:
                     before = (
                         latest[record_key] if record_key in latest else c.records[rid].document()
                     )
-                    assert before is not None, "what is deleted is not updated"
+                    assert before is not None, "an update follows a delete of the record"
                     document = differences.apply(before, from_json(effect["diff"]))
                 else:
                     document = from_json(effect["o"])
@@ -246,7 +246,7 @@ class PreparedTransactions:
     # -- checkpoints -----------------------------------------------------------------------------
 
     def rows(self) -> list[dict[str, Any]]:
-        """Return the value of the manifest's `one` field."""
+        """Return the value of the manifest's `prepared` field."""
         return [
             {
                 "lsid": orjson.Fragment(one.lsid.json_bytes()),

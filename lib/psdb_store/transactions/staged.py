@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from sortedcontainers import SortedSet
 
 from psdb_base.values import Document
-from psdb_store.indexes.arrays import restriction_error
 from psdb_store.indexes.index import Index, duplicate_key_error
+from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
@@ -29,7 +29,7 @@ FIRST_TEMPORARY_RID: Final = 1 << 62
 """The first temporary record id."""
 
 
-class Staged(Snapshot):
+class StagedCollection(Snapshot):
     """One collection as seen by one transaction.
 
     Attributes:

@@ -28,7 +28,7 @@ from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import created_collections
 from psdb_store.transactions.apply import Step, apply_steps, effects_of
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, Prepared
-from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, Staged
+from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Transaction:
         self.steps: list[Step] = []
         self.made: dict[str, Collection] = {}
         self._in_catalog: dict[Collection, Collection] = {}
-        self._states: dict[Collection, Staged] = {}
+        self._states: dict[Collection, StagedCollection] = {}
         self._next_rid = FIRST_TEMPORARY_RID
 
     def check(self) -> None:
@@ -73,14 +73,14 @@ class Transaction:
         if not self.is_open:
             raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
 
-    def state(self, c: Collection) -> Staged:
+    def state(self, c: Collection) -> StagedCollection:
         """Return a collection as the transaction sees it."""
         state = self._states.get(c)
         if state is None:
             self.check()
             self._engine.transactions.check_use(c)
             self._engine.transactions.check_name(c.ns, self.view.at)
-            state = self._states[c] = Staged(c, self)
+            state = self._states[c] = StagedCollection(c, self)
         return state
 
     def hold(self) -> None:
@@ -90,7 +90,7 @@ class Transaction:
         """Do nothing when a cursor closes; see `hold`."""
 
     @property
-    def touched(self) -> Mapping[Collection, Staged]:
+    def touched(self) -> Mapping[Collection, StagedCollection]:
         """The collections that it has read or written."""
         return self._states
 
@@ -98,7 +98,7 @@ class Transaction:
         """Create a collection that becomes visible to others at the commit."""
         self.check()
         c = self.made[f"{db}.{name}"] = created_collections.make(self._engine, db, name, options)
-        self._states[c] = Staged(c, self)
+        self._states[c] = StagedCollection(c, self)
         return c
 
     def add_index(self, c: Collection, spec: Document) -> None:
@@ -155,7 +155,7 @@ class Transaction:
     def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
         return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
 
-    def _writable(self, c: Collection) -> Staged:
+    def _writable(self, c: Collection) -> StagedCollection:
         self.check()
         if c.is_capped or c.is_timeseries:
             kind = "a capped collection" if c.is_capped else "a time-series collection"
@@ -265,8 +265,8 @@ class Transaction:
             self.end()
             raise MongoError(
                 Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,
-                "a member of a shard's replica set is of an older version, which knows no "
-                "transactions over several shards",
+                "a member of a shard's replica set runs an older version that does not support "
+                "cross-shard transactions",
             )
         try:
             self._check_names()

@@ -123,7 +123,7 @@ FAULTS: tuple[Fault, ...] = (
             (CORE, "        if generation != self.generation:\n            return\n", ""),
             (
                 CORE,
-                '        assert index <= self.log.last_index, "more is durable than there is"\n',
+                '        assert index <= self.log.last_index, "durable index beyond the log"\n',
                 "        index = min(index, self.log.last_index)\n",
             ),
         ),

@@ -1,8 +1,9 @@
-"""A laboratory for the consensus core: members with a small log and disk, links that hold messages.
+"""A test cluster for the Raft core: in-memory members and links that can hold back messages.
 
-Each member carries out its core's orders on a list of entries; what was not synced is lost when it
-crashes. The referee looks at every step: Election Safety, Log Matching, Leader Completeness, State
-Machine Safety, one vote a term, and that what is committed is on the disks of a majority.
+Each member executes its core's storage operations on a list of entries, and loses unsynced data
+when it crashes. After every step a checker verifies Election Safety, Log Matching, Leader
+Completeness, State Machine Safety, one vote per term, and that committed entries are durable on a
+majority.
 """
 
 from __future__ import annotations

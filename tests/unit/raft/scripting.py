@@ -1,8 +1,8 @@
-"""Runs a text script against the laboratory: a command, a dashed line, the expected trace.
+"""The runner for data-driven Raft tests: text scripts of commands and their expected output.
 
-A script is a list of blocks separated by empty lines; a block is one or more commands, a line
-`----`, and what they say. Lines with `#` are comments. `PSDB_REWRITE=1` writes what was said back
-into the script.
+A script consists of blocks separated by blank lines. A block is one or more commands, a line
+`----`, and the expected output. Lines that start with `#` are comments. `PSDB_REWRITE=1` writes the
+actual output back to the script.
 """
 
 from __future__ import annotations

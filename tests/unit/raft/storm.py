@@ -1,7 +1,7 @@
-"""A seeded storm over the laboratory: any message lost, late, twice or out of order, any crash.
+"""Seeded Raft fuzzing with crashes and lost, delayed, duplicated or reordered messages.
 
-The referee watches every step (safety). Then the storm ends, and the group has to elect, commit
-and come to equal states within a bounded time (liveness).
+Safety is checked after every step. The faults then stop, and the group must elect a leader, commit
+and converge within a bounded time (liveness).
 """
 
 from __future__ import annotations

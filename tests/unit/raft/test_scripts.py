@@ -1,4 +1,4 @@
-"""Every script in `scripts/`; `PSDB_REWRITE=1` rewrites them."""
+"""Runs every script in `scripts/`. `PSDB_REWRITE=1` updates their expected output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Seeded storms: safety at every step, progress afterwards; `Storm(seed).run()` replays one."""
+"""Seeded fuzzing of Raft safety and liveness. `Storm(seed).run()` replays a failure."""
 
 from __future__ import annotations
 

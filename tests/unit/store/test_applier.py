@@ -1,4 +1,4 @@
-"""Two stores with one log: a member that applies the leader's lines has the leader's state."""
+"""Log replay: a follower that applies the leader's entries reaches the leader's state."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_lines_that_do_not_fit_are_refused() -> None:
         await foreign.create_collection("x", "y", {})
         theirs: Any = await _lines(foreign, 0)
         follower.raft_log.receive([first])
-        with pytest.raises(MongoError, match="another history"):
+        with pytest.raises(MongoError, match="breaks the hash chain"):
             follower.raft_log.receive([theirs[1]])
 
     run(main, SimDisk())
@@ -204,14 +204,14 @@ def test_an_entry_of_a_kind_that_cannot_be_carried_out_is_refused_whole(kind: st
         follower = await open_engine(other, alone=False)
         follower.raft_log.receive([*before, last])
         follower.raft_log.advance_commit(len(before))
-        with pytest.raises(MongoError, match=f"is of kind '{kind}'") as refused:
+        with pytest.raises(MongoError, match=f"has kind '{kind}'") as refused:
             follower.raft_log.advance_commit(len(before) + 1)
         assert refused.value.code == 12
         assert follower.collection("d", "c").count == 0  # type: ignore[union-attr]
         with pytest.raises(MongoError):  # it is not what the log says any more
             follower.unit()
         await follower.journal.settle()
-        with pytest.raises(MongoError, match=f"is of kind '{kind}'"):
+        with pytest.raises(MongoError, match=f"has kind '{kind}'"):
             await open_engine(msgspec.structs.replace(world, disk=disk.kill()))
 
     run(main, SimDisk())

@@ -1,4 +1,4 @@
-"""Power cuts at random points of random workloads (`store_workload`)."""
+"""Crash recovery after power failures at random points of random `store_workload` runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Damaged files: every byte cut, every bit flipped. Recovery up to the cut or a clear refusal."""
+"""Corrupt files: truncation at any byte or any flipped bit is recovered or clearly reported."""
 
 from __future__ import annotations
 
@@ -251,7 +251,7 @@ def test_a_newer_format_is_refused(name: str, kind: bytes) -> None:
     disk.put(path, newer + rest)
     if kind in {b'"psdb":"data"', b'"psdb":"sessions"'}:
         _rewrite_digest(disk, name)
-    with pytest.raises(MongoError, match="format 4 is not known") as caught:
+    with pytest.raises(MongoError, match="format 4 is not supported") as caught:
         _open(disk)
     assert caught.value.code == 12
 

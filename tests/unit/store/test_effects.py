@@ -1,4 +1,4 @@
-"""What the lines of the log say about a change, in both formats."""
+"""The encoding of inserts, updates and deletes in log entry formats 1 and 2."""
 
 from __future__ import annotations
 

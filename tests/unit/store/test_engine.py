@@ -1,4 +1,4 @@
-"""The engine's contract: units, commit, catalog, sessions, log reading, failures, lock."""
+"""The `Engine` API: write units, commit, catalog, sessions, log reads, failures and locking."""
 
 from __future__ import annotations
 

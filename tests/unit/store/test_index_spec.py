@@ -1,4 +1,4 @@
-"""Index specifications: MongoDB's refusals, what is the same, what conflicts."""
+"""Index specifications: validation errors, duplicates and conflicts, as in MongoDB."""
 
 from __future__ import annotations
 

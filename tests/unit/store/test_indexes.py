@@ -1,4 +1,4 @@
-"""Index keys, scans and builds, by tables and by laws."""
+"""Index key generation, scans and builds, tested by examples and by properties."""
 
 from __future__ import annotations
 

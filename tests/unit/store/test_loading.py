@@ -1,4 +1,4 @@
-"""A start that reads by batch, or only ids and indexed fields, finds all that was there."""
+"""Loading at startup: batched and lazy loads restore all records and index entries."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Every fsync counts: with any one of them left out, the power-cut test must fail.
+"""Every fsync is necessary: skipping any one of them must make the power failure test fail.
 
-The syncs are found by running the workload: each place in `psdb_store` that calls `fdatasync` or
-`fsync_dir`, told apart by what kind of file it syncs. Leaving one out means that the disk does
-nothing there and reports success.
+Running the workload discovers the sync sites: each call of `fdatasync` or `fsync_dir` in
+`psdb_store`, per kind of file. A skipped sync does nothing and reports success.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Prepared transactions in a store: what they keep from others, and when they count."""
+"""Prepared transactions: their write intents, and when their outcome takes effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store on the real file system: modes, lock, restart, a process that just ends."""
+"""The engine on a real file system: permissions, locking, restart and abrupt exit."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from psdb_base.errors import MongoError
 from psdb_store.engine import Engine, StoreOptions
 from psdb_world.ports import World
 from psdb_world.real import RealDisk, real_world
-from psdb_world.worker import QUICK_RUN, QUICK_SECONDS, Worker
+from psdb_world.worker import FAST_SECONDS, FAST_STREAK_MIN, Worker
 from support.store_kit import by_id, check_consistent, put
 
 OPTIONS = StoreOptions(background=False)
@@ -155,9 +155,9 @@ def test_a_lone_writer_syncs_without_a_turn_of_the_loop(tmp_path: Path) -> None:
         engine = await Engine.open(world, str(tmp_path / "db"), options=OPTIONS)
         c = await engine.create_collection("shop", "orders", {})
         disk, synced = world.disk, []
-        disk.is_quick = lambda thread: thread == "journal"
-        here = disk.here
-        disk.here = lambda thread, work: (synced.append(thread), here(thread, work))[1]
+        disk.is_fast = lambda thread: thread == "journal"
+        here = disk.run_inline
+        disk.run_inline = lambda thread, work: (synced.append(thread), here(thread, work))[1]
         for n in range(3):
             await engine.journal.settle()
             with engine.unit() as unit:
@@ -185,22 +185,22 @@ def test_little_is_forgiven_after_a_long_run(late: list[int], quick: bool) -> No
     worker = Worker("t")
     worker.stop(5)
     for times in [0] * 100 + late:
-        worker.took(times * QUICK_SECONDS)
-    assert (worker.quick_run >= QUICK_RUN) == quick
+        worker.record_duration(times * FAST_SECONDS)
+    assert (worker.fast_streak >= FAST_STREAK_MIN) == quick
 
 
 def test_a_disk_is_quick_after_a_run_of_quick_work(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         disk = world.disk
-        assert not disk.is_quick("t")
-        for _ in range(QUICK_RUN):
-            assert not disk.is_quick("t")
+        assert not disk.is_fast("t")
+        for _ in range(FAST_STREAK_MIN):
+            assert not disk.is_fast("t")
             await disk.submit("t", lambda: None)
-        assert disk.is_quick("t")
-        assert disk.here("t", lambda: 7) == 7
-        slow = disk.submit("t", lambda: time.sleep(2 * QUICK_SECONDS))
-        assert not disk.is_quick("t")  # it has work
+        assert disk.is_fast("t")
+        assert disk.run_inline("t", lambda: 7) == 7
+        slow = disk.submit("t", lambda: time.sleep(2 * FAST_SECONDS))
+        assert not disk.is_fast("t")  # it has work
         await slow
-        assert not disk.is_quick("t")  # it was slow
+        assert not disk.is_fast("t")  # it was slow
 
     real_run(body)

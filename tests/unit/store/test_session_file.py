@@ -1,4 +1,4 @@
-"""The file of retryable writes: appended to, written afresh, loaded, and small."""
+"""The session file of retryable writes: appending, compaction, loading and size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A store replaced by another one's files, and power cuts between the steps of that."""
+"""Installing a Raft snapshot, including power failures between its steps."""
 
 from __future__ import annotations
 

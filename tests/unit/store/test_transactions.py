@@ -1,4 +1,4 @@
-"""Transactions on a store: what they see through indexes, and what becomes of their claims."""
+"""Transactions on one engine: index reads with staged writes, and write intents."""
 
 from __future__ import annotations
 

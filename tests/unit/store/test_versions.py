@@ -1,4 +1,4 @@
-"""Views of one moment, undo of what was not committed, both against a model."""
+"""MVCC read views and the undo of uncommitted entries, checked against a model."""
 
 from __future__ import annotations
 

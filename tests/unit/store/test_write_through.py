@@ -1,4 +1,4 @@
-"""A lone writer's entry is synced where it is made, and acknowledged before it is noted."""
+"""The single-writer fast path: an entry is synced inline and acknowledged before bookkeeping."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from support.store_kit import by_id, check_lines, open_engine, put, run, state_o
 
 
 class QuickDisk(SimDisk):
-    def is_quick(self, thread):
+    def is_fast(self, thread):
         return not self._jobs.get(thread)
 
 

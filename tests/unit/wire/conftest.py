@@ -1,4 +1,4 @@
-"""An in-memory transport and a `World`, for testing connections without sockets."""
+"""An in-memory transport and `World`, for testing connections without sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests to other nodes: in this process, and over real sockets on the loopback interface."""
+"""Requests to other servers through `LocalChannel` and through pools of loopback sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""OP_COMPRESSED: exact sizes, bounded inflation, only what was negotiated."""
+"""OP_COMPRESSED: exact sizes, bounded decompression and negotiated compressors only."""
 
 from __future__ import annotations
 

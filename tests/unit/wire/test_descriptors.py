@@ -1,4 +1,4 @@
-"""Descriptors that are held back for files."""
+"""The reserve of file descriptors that keeps files openable when sockets exhaust the limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames: any split of the stream gives the same messages; malformed ones are refused."""
+"""Message framing: any split of the stream yields the same messages, and malformed ones fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A process whose supervisor is gone: it stops in order, or is ended when its loop hangs."""
+"""A process whose supervisor dies shuts down cleanly, or exits if its event loop hangs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log: the shape of a line, what people read, verbosity, files, and never an exception."""
+"""The server log: JSON and text formats, verbosity, log files and robustness to bad values."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from psdb_world import log_writer
-from psdb_world.log_lines import LINES_KEPT, STRING_BYTES_MAX
+from psdb_world.log_format import LINES_KEPT, STRING_BYTES_MAX
 from psdb_world.log_writer import Output, RealLog
 from support.waiting import wait_until
 

@@ -1,4 +1,4 @@
-"""One server connection over a transport in memory: order, back-pressure, limits, endings."""
+"""A server connection over an in-memory transport: ordering, backpressure, limits and closing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Server connections over real sockets, on both event loops."""
+"""Server connections over real sockets, with asyncio and with uvloop."""
 
 from __future__ import annotations
 

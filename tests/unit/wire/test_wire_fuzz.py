@@ -1,4 +1,4 @@
-"""Whatever a client sends, a connection answers, waits or closes; nothing escapes."""
+"""Fuzzing: for any input, a connection replies, waits or closes, and no exception escapes."""
 
 from __future__ import annotations
 

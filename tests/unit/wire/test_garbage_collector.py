@@ -1,4 +1,4 @@
-"""The garbage collector's part in a process with many records."""
+"""Garbage collector tuning for processes that hold many records."""
 
 from __future__ import annotations
 

@@ -130,10 +130,10 @@ def _text_key(spec: Document) -> Document:
         at = names.index("_fts")
         plain = [value for name, value in key.items() if name != "_fts"]
         if names[at + 1 : at + 2] != ["_ftsx"] or "text" in plain:
-            raise _error("expected _ftsx right behind _fts, and no other text field")
+            raise _error("_ftsx must directly follow _fts, with no other text field")
         return key
     if "_fts" in key or "_ftsx" in key:
-        raise _error("the names _fts and _ftsx are those of a text index's own fields")
+        raise _error("the field names _fts and _ftsx are reserved in a text index")
     result: Document = {}
     for name, value in key.items():
         if value != "text":

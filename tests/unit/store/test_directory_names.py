@@ -1,4 +1,4 @@
-"""Folder names: safe everywhere, different for different names."""
+"""Directory names for databases and collections are portable and never collide."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Golden traces: the order in which the store writes, syncs, renames and removes."""
+"""Golden traces of the order in which the engine writes, syncs, renames and removes files."""
 
 from __future__ import annotations
 

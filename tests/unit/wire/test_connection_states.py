@@ -1,4 +1,4 @@
-"""The table of a connection's states, and that a connection keeps to it whatever happens."""
+"""The connection state machine: its transition table, and that connections always follow it."""
 
 from __future__ import annotations
 

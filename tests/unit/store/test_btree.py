@@ -1,4 +1,4 @@
-"""Packed index entries behave as a sorted set, and a build in runs misses no write."""
+"""The B+ tree behaves like a sorted set, and an online index build misses no write."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import pytest
 from sortedcontainers import SortedSet
 
 from psdb_base.errors import MongoError
-from psdb_store.indexes import entries
-from psdb_store.indexes.entries import Entries
+from psdb_store.indexes import btree
+from psdb_store.indexes.btree import BTree
 from support.simdisk import SimDisk
 from support.store_kit import check_consistent, open_engine, put, run
 
@@ -20,7 +20,7 @@ from support.store_kit import check_consistent, open_engine, put, run
 @pytest.fixture
 def small(monkeypatch):
     for name, value in {"LEAF_ENTRIES": 2, "OPEN_LEAVES": 3, "RUN_ENTRIES": 7}.items():
-        monkeypatch.setattr(entries, name, value)
+        monkeypatch.setattr(btree, name, value)
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -30,7 +30,7 @@ def test_they_are_a_sorted_set(small, seed):
 
     rng = random.Random(seed)
     first = sorted(draw() for _ in range(seed * 3))
-    ours, model = Entries(first), SortedSet(first)
+    ours, model = BTree(first), SortedSet(first)
     for step in range(800):
         one, low, high = draw(), draw(), draw()
         if step % 40 == 39:
@@ -54,7 +54,7 @@ def test_they_are_a_sorted_set(small, seed):
 @pytest.mark.parametrize("count", [0, 1, 7, 300])
 @pytest.mark.parametrize("order", [list, sorted, lambda some: sorted(some, reverse=True)])
 def test_runs_give_all_back_in_order(small, count, order):
-    rng, runs = random.Random(count), entries.Runs()
+    rng, runs = random.Random(count), btree.SortedRuns()
     given = order(rng.randbytes(1) for _ in range(count))
     for at in range(0, count, 3):
         runs.extend(given[at : at + 3])
@@ -76,8 +76,8 @@ def bytes_held(root):
 
 @pytest.mark.parametrize(("open_leaves", "low", "high"), [(4, 18, 30), (5000, 50, 70)])
 def test_an_entry_takes_little_more_than_its_bytes_once_packed(monkeypatch, open_leaves, low, high):
-    monkeypatch.setattr(entries, "OPEN_LEAVES", open_leaves)
-    rng, ours = random.Random(1), Entries([])
+    monkeypatch.setattr(btree, "OPEN_LEAVES", open_leaves)
+    rng, ours = random.Random(1), BTree([])
     ours.update(rng.randbytes(18) for _ in range(5000))
     assert low < bytes_held(ours) / ours.count < high
 

@@ -1,4 +1,4 @@
-"""Coroutines stepped at once inside one task behave as in a task of their own."""
+"""Coroutines run eagerly on a shared task behave as they would in a task of their own."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import contextvars
 import pytest
 import uvloop
 
-from psdb_wire.stepping import Stepper
+from psdb_wire.eager_task import EagerTask
 
 LOOPS = [asyncio.new_event_loop, uvloop.new_event_loop]
 VARIABLE = contextvars.ContextVar("VARIABLE", default="unset")
@@ -24,7 +24,7 @@ class Collector:
 
     def __init__(self):
         self.outcomes = []
-        self.stepper = Stepper(asyncio.get_running_loop(), self.done)
+        self.stepper = EagerTask(asyncio.get_running_loop(), self.done)
 
     def done(self, result, error):
         self.outcomes.append(error if error is not None else result)

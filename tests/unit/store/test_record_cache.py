@@ -1,4 +1,4 @@
-"""Records that left memory: read back whole, whatever happens around them, or refused."""
+"""The record cache: evicted records are read back intact, or the read fails with an error."""
 
 from __future__ import annotations
 

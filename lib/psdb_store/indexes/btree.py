@@ -34,7 +34,7 @@ def _packed(entries: list[bytes]) -> bytes | list[bytes]:
     return entries if len(data) > _PACKED_BYTES_MAX else b"%b" % data  # copy to drop spare capacity
 
 
-class Entries:
+class BTree:
     """A sorted set of byte strings. The read methods follow `SortedList`."""
 
     __slots__ = ("_fences", "_leaves", "_opened", "_sizes", "count", "size_bytes")
@@ -166,7 +166,7 @@ class Entries:
         return leaf
 
 
-class Runs:
+class SortedRuns:
     """An incremental merge sort: collects entries in sorted runs, so that no step takes long."""
 
     def __init__(self) -> None:

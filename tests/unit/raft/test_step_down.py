@@ -1,4 +1,4 @@
-"""Why a leader stepped down: the core tells its driver, once."""
+"""The core reports the reason for a step-down to its driver exactly once."""
 
 from __future__ import annotations
 

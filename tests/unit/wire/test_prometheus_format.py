@@ -1,4 +1,4 @@
-"""Prometheus' text, under the exporter's names."""
+"""The Prometheus text format, with the metric names of the MongoDB exporter."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Leadership lost and won over one log, and the configurations that the log holds."""
+"""`RaftLog`: step-downs, new terms, and the replica set configurations in the log."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from psdb_base.values import Document
 from psdb_store.records.blocks import BLOCK_BITS, DECODED_FACTOR, Block
 from psdb_store.records.record import Record
 
-_EXCERPT_BYTES: Final = 200
+_ENTRY_OVERHEAD_BYTES: Final = 200
 _EVICTION_BATCH: Final = 10_000
 
 
@@ -58,7 +58,7 @@ class ScanCache:
             kept[record] = {
                 interned[name]: value for name, value in record.peek().items() if name in interned
             }
-        entry_bytes = _EXCERPT_BYTES + DECODED_FACTOR * len(encode(kept[missing[0]]))
+        entry_bytes = _ENTRY_OVERHEAD_BYTES + DECODED_FACTOR * len(encode(kept[missing[0]]))
         self._bytes += entry_bytes * len(missing) + sum([len(record.raw) for record in missing])
         return list(map(kept.__getitem__, records))
 

@@ -1,4 +1,4 @@
-"""How servers greet each other: who is taken for one, by the keys of both sides."""
+"""Internal authentication: which peers are accepted as members, for each combination of keys."""
 
 from __future__ import annotations
 

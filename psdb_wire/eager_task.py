@@ -75,7 +75,7 @@ class Parker:
             raise asyncio.CancelledError
 
 
-class Stepper:
+class EagerTask:
     """Runs coroutines one after another on a single long-lived task.
 
     Canceling `task` affects only the current coroutine; the next one starts with a clean
@@ -92,25 +92,25 @@ class Stepper:
         self._parker = Parker(loop)
         self._context = contextvars.copy_context()
         self._waiting: tuple[Coroutine[Any, Any, Any], Any] | None = None
-        self._next: Coroutine[Any, Any, Any] | None = None
+        self._queued: Coroutine[Any, Any, Any] | None = None
         self._ended = False
         self.task: asyncio.Task[None] = loop.create_task(self._serve(), context=self._context)
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Run a coroutine. The previous one must have finished."""
         parker = self._parker
-        if parker.wakeup is None:  # the task is running or not started, and checks `_next` next
+        if parker.wakeup is None:  # the task is running or not started, and will check `_queued`
             if self._ended:
                 coroutine.close()
                 return
-            self._next = coroutine
+            self._queued = coroutine
             if self.task.done():
                 self.task = self._loop.create_task(self._serve(), context=self._context)
             return
         try:
             _enter_task(self._loop, self.task)
         except RuntimeError:  # inside another task
-            self._next = coroutine
+            self._queued = coroutine
             self._loop.call_soon(parker.open, context=self._context)
             return
         result: Any = None
@@ -119,7 +119,7 @@ class Stepper:
             yielded = self._context.run(coroutine.send, None)
         except StopIteration as stop:
             result = stop.value
-        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 -- handed to `done`
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 -- passed to `done`
             failure = error
         else:
             self._waiting = (coroutine, yielded)
@@ -134,9 +134,9 @@ class Stepper:
     def cancel(self) -> None:
         """Cancel the current coroutine and stop for good."""
         self._ended = True
-        if self._next is not None:
-            self._next.close()
-            self._next = None
+        if self._queued is not None:
+            self._queued.close()
+            self._queued = None
         self.task.cancel()
         self.task.add_done_callback(self._drop_callback)
 
@@ -146,13 +146,13 @@ class Stepper:
 
     async def _serve(self) -> None:
         while not self._ended:
-            if self._next is None and not await self._park():
+            if self._queued is None and not await self._park():
                 return
             work: Awaitable[Any]
             if self._waiting is not None:
                 work, self._waiting = _resume(*self._waiting), None
-            elif self._next is not None:
-                work, self._next = self._next, None
+            elif self._queued is not None:
+                work, self._queued = self._queued, None
             else:
                 continue
             result: Any = None
@@ -167,7 +167,7 @@ class Stepper:
             cancelled = isinstance(failure, asyncio.CancelledError)
             # The task may stay parked for long, so release the large reply or the error's frames.
             del work, result, failure
-            if cancelled and self._next is None:
+            if cancelled and self._queued is None:
                 return  # a loop that is shutting down waits for its canceled tasks
 
     async def _park(self) -> bool:
@@ -197,7 +197,7 @@ def _resume(coroutine: Coroutine[Any, Any, T], yielded: Any) -> Generator[Any, A
             except GeneratorExit:
                 coroutine.close()
                 raise
-            except BaseException as error:  # noqa: BLE001 -- thrown on into the coroutine
+            except BaseException as error:  # noqa: BLE001 -- thrown into the coroutine
                 yielded = coroutine.throw(error)
             else:
                 yielded = coroutine.send(value)

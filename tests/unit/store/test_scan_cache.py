@@ -1,11 +1,11 @@
-"""The columns that scans keep are those of the latest documents, and stay within their bound."""
+"""The scan cache: its columns match the latest documents and stay within the size limit."""
 
 from __future__ import annotations
 
 import random
 
 from psdb_query.filters.columns import columns_of
-from psdb_store.records.excerpts import ScanCache
+from psdb_store.records.scan_cache import ScanCache
 from support.simdisk import SimDisk
 from support.store_kit import open_engine, put, run
 

@@ -1,4 +1,4 @@
-"""The real ports: files and their modes, locks, threads in order, addresses."""
+"""The real `World` implementations: files, permissions, locks, disk threads and sockets."""
 
 from __future__ import annotations
 
