@@ -8,7 +8,7 @@ answer rests on what may be undone.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakValueDictionary
 
@@ -18,8 +18,7 @@ from psdb_base.limits import PROFILING_MODES, SESSION_IDLE_MINUTES
 from psdb_base.session_id import SessionId
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
-from psdb_server.arguments.write_concerns import parse_write_concern
-from psdb_server.dispatch.command import CommandTable, Reply, Request
+from psdb_server.dispatch.command import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
@@ -27,9 +26,10 @@ from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.settings import Settings, default_concern
-from psdb_shardsvr.change_streams.feed import Feed
+from psdb_shardsvr.catalog.settings import Settings
+from psdb_shardsvr.change_streams.stream import ChangeStreams
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.query_contexts import QueryContexts
@@ -39,20 +39,32 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.fast_path import commands as express
 from psdb_shardsvr.fast_path.base import MetadataEpoch
-from psdb_shardsvr.maintenance import status, ttl
+from psdb_shardsvr.maintenance import profiler, status, ttl
 from psdb_shardsvr.maintenance.awake import Awake
 from psdb_shardsvr.maintenance.backups import Backups
-from psdb_shardsvr.maintenance.profiler import Profiler
+from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
+from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_shardsvr.maintenance.usage import Usage
-from psdb_shardsvr.middleware import MemberSteps
+from psdb_shardsvr.middleware.admissions import Admissions
+from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
+from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
+from psdb_shardsvr.middleware.transactions import StatementSteps
+from psdb_shardsvr.middleware.writes import WriteLayers
 from psdb_shardsvr.pipelines import spill
+from psdb_shardsvr.pipelines.ports import PipelineRunner
 from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.sharding import config_servers, recovery
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.sessions import Transactions
-from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History
+from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History, SnapshotReads
+from psdb_shardsvr.writes.deletes import DeleteExecutor
+from psdb_shardsvr.writes.documents import DocumentPreparer
+from psdb_shardsvr.writes.inserts import InsertExecutor
+from psdb_shardsvr.writes.selections import DocumentSelector
+from psdb_shardsvr.writes.updates import UpdateExecutor
 from psdb_shardsvr.writes.validation import Validators
+from psdb_shardsvr.writes.writer import WriterFactory
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_wire.connection import Handler
@@ -61,6 +73,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
+    from psdb_shardsvr.pipelines.output import OutputStages
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 T = TypeVar("T")
@@ -123,9 +136,6 @@ class Member(Node):
         self.collections = CollectionAccess(
             self.storage, self.catalog, self.parameters, self.sharding.versions.check_past
         )
-        self.ttl_passes = 0
-        self.ttl_reset = asyncio.Event()
-        self.ttl_deleted = 0
         self._awake = Awake(world.clock, SESSION_IDLE_MINUTES * 60)
         self.replica_set: ReplicaSet | None = None
         name = options.get("replication", {}).get("replSetName")
@@ -136,12 +146,93 @@ class Member(Node):
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
         self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
         self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self.change_feed: Feed | None = None
-        self.steps = MemberSteps(self)
-        self.transactions = Transactions(self)
+        self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
+        self.session_checkout = SessionCheckout()
         self.era = MetadataEpoch()
-        self.history = History(self)
-        self.compose(self.steps.road(), self.steps.transaction_middleware())
+        self.history = History(self.storage, self.parameters, world.clock)
+        self.transactions = Transactions(
+            world,
+            self.parameters,
+            self.storage,
+            self.history,
+            self.cursors,
+            self.tasks,
+            lambda: self.slow_ms,
+        )
+        self.ttl = TtlMonitor(world, self.parameters, self.storage, self.write_admission)
+        self._profile_writer = ProfileWriter(
+            world,
+            self.profiler,
+            self.storage,
+            self.catalog,
+            self.contexts,
+            self.write_admission,
+            self.tasks,
+        )
+        self._wire_statements()
+        self._wire_middleware()
+
+    def _wire_statements(self) -> None:
+        storage, collections, contexts = self.storage, self.collections, self.contexts
+        versions, sections = self.sharding.versions, self.sharding.sections
+        self.preparer = DocumentPreparer(self.clock, self.world.random)
+        self.writers = WriterFactory(storage, self.transactions)
+        self.selector = DocumentSelector(collections, contexts, versions)
+        self.inserts = InsertExecutor(
+            storage, collections, contexts, versions, self.validators, self.preparer
+        )
+        self.updates = UpdateExecutor(
+            collections, self.selector, sections, self.validators, self.world.random
+        )
+        self.deletes = DeleteExecutor(collections, self.selector, sections)
+        self.pipelines = PipelineRunner(
+            self.world,
+            self.parameters,
+            storage,
+            self.catalog,
+            collections,
+            contexts,
+            versions,
+            self._output_stages,
+        )
+
+    def _output_stages(self) -> OutputStages:
+        from psdb_shardsvr.pipelines.output import OutputStages
+
+        return OutputStages(
+            self.storage,
+            self.catalog,
+            self.collections,
+            self.contexts,
+            self.validators,
+            self.preparer,
+            self.clock,
+            self.world.random,
+        )
+
+    def _wire_middleware(self) -> None:
+        storage, replica_set, role = self.storage, self.replica_set, self.replication
+        admissions = Admissions(
+            storage, replica_set, self.clock, self.profiler, self.sharding.versions, self.settings
+        )
+        snapshots = SnapshotReads(storage, self.history, role, self.identity)
+        self.read_concern = ReadConcernLayer(storage, replica_set, snapshots)
+        self.write_layers = WriteLayers(
+            storage, replica_set, self.settings, self.fsync_lock, self.session_checkout
+        )
+        statements = StatementSteps(
+            storage,
+            role,
+            self.identity,
+            self.sharding.sections,
+            self.transactions,
+            self.session_checkout,
+            self.world.clock,
+        )
+        self.compose(
+            command_stack(admissions, self.read_concern, self.write_layers),
+            transaction_stack(admissions, statements, self.write_layers),
+        )
 
     @property
     def engine(self) -> Engine:
@@ -202,17 +293,21 @@ class Member(Node):
             self.storage.options, history_ms=self.history.milliseconds if given else 0
         )
         await self.storage.open(self.world, self.clock)
-        spill.sweep(self)
+        spill.sweep(self.world, self.storage.dbpath)
         if self.replica_set is not None:
             await self.replica_set.start()
         else:
             await self.on_step_up()
         await super().start()
-        self.spawn(ttl.monitor(self))
+        self.spawn(self.ttl.run())
         if self.replica_set is not None:
-            self.spawn(periodic_noops.write(self))
+            self.spawn(periodic_noops.write(self.storage, self.replica_set, self.parameters))
         recovery.start(self)
-        self.spawn(config_servers.follow(self))
+        self.spawn(
+            config_servers.follow(
+                self.storage, self.replication, self.identity, self.peers, self.sharding.log
+            )
+        )
 
     async def on_step_up(self) -> None:
         """Write what a primary sees to before it serves: on a standalone at the start."""
@@ -226,9 +321,7 @@ class Member(Node):
 
     def _attach_engine(self, engine: Engine) -> None:
         engine.writer.shard_key = self.sharding.shard_key
-        if self.change_feed is not None:
-            self.change_feed.close()
-        self.change_feed = Feed(engine)
+        self.change_streams.follow(engine)
 
     async def parameter(self, name: str) -> Any:
         """Return what `getParameter` tells; the version of the data stands in the data."""
@@ -240,7 +333,7 @@ class Member(Node):
         """Keep as much history as was asked for, from now on; wake who waits for a time."""
         super().parameter_changed(name)
         if name == ttl.SLEEP:
-            self.ttl_reset.set()
+            self.ttl.rescheduled.set()
         if name == WINDOW:
             history_ms: int = self.parameters[WINDOW] * 1000
             self.storage.options = msgspec.structs.replace(
@@ -255,7 +348,19 @@ class Member(Node):
 
     def status_sections(self) -> Document:
         """Sections of `serverStatus` that only a member has."""
-        return status.sections(self)
+        repl = None
+        if self.replica_set is not None:
+            role = self.describe_role("isWritablePrimary")
+            repl = {"topologyVersion": self.topology_version(), **role}
+        durability = self.options.get("storage", {}).get("durability", "disk")
+        return status.sections(
+            self.engine,
+            self.ttl,
+            self.fsync_lock,
+            self.transactions.metrics,
+            repl=repl,
+            durability=durability,
+        )
 
     async def reap(self) -> None:
         """Forget retryable writes of sessions that wrote nothing for thirty minutes."""
@@ -279,7 +384,10 @@ class Member(Node):
 
     def idle_session_rows(self) -> list[Document]:
         """Return the rows of open transactions that wait for their client."""
-        return [describing.idle_row(self, one) for one in self.transactions.idle()]
+        return [
+            describing.idle_row(self.host, self.world.clock, one)
+            for one in self.transactions.idle()
+        ]
 
     async def end_session(self, lsid: SessionId) -> None:
         """Forget a session, its transaction included."""
@@ -299,36 +407,14 @@ class Member(Node):
             await self.replica_set.stop()
         await super().stop()
         await self.tasks.stop()
-        if self.change_feed is not None:
-            self.change_feed.close()
+        self.change_streams.close()
         await self.peers.close()
         await self.storage.engine.close()
-
-    async def linearize(self) -> None:
-        """Return when what a read showed is committed, and was the latest in the whole set."""
-        await self.storage.engine.committed(self.storage.engine.log_end)
-        if self.replica_set is not None:
-            await self.replica_set.waiters.linearize()
-
-    async def write_through(
-        self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
-    ) -> Reply:
-        """Run what writes within a command that else reads, as a write; see `MemberSteps`."""
-        return await self.steps.write_through(request, run)
-
-    def write_concern(self, request: Request) -> Document:
-        """Return the write concern of a command, the cluster's default where it names none."""
-        concern = request.generic.write_concern
-        if concern or not request.command.write_concern or not self.settings.any_set:
-            return concern
-        return parse_write_concern(default_concern(self.settings, "defaultWriteConcern"))
 
     def slow_fields(self, op: Operation) -> Document:
         """Return the plan in a few words, and what it looked at."""
         if op.execution is None and not (op.by_id or op.counted):
             return {}
-        from psdb_shardsvr.maintenance import profiler
-
         fields = profiler.execution_fields(op)
         return {"planSummary": fields["planSummary"], **profiler.examined_counts(op)}
 
@@ -356,9 +442,9 @@ class Member(Node):
                 collection.usage = Usage()
             collection.usage.add(op.name, micros)
         if op.profiled:
-            from psdb_shardsvr.maintenance import profiler
-
-            profiler.record(self, op, micros, raw, error)
+            self._profile_writer.record(
+                op, micros, raw, error, slow_ms=self.slow_ms, sample_rate=self.sample_rate
+            )
 
     def operation_time(self, op: Operation | None) -> int:
         """Cluster time of the newest entry in the log, or of what the operation could see of it."""

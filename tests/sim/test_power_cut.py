@@ -21,7 +21,6 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
-from psdb_shardsvr.middleware import MemberSteps
 from psdb_store.records.sessions import SessionTable
 from sim.cluster import CannotStart, SimNode
 from sim.loop import NonDeterminism

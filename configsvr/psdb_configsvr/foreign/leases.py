@@ -46,7 +46,9 @@ async def sealed(member: Member, db: str) -> AsyncIterator[None]:
 async def lease(request: Request[Member]) -> Reply:
     """Return for how many seconds a router may rely on a database's row; 0 while it must wait."""
     member, db = request.node, str(request.target)
-    await member.linearize()  # a primary that is deposed, and does not know, grants none
+    await (
+        member.read_concern.linearize()
+    )  # a primary that is deposed, and does not know, grants none
     row = store.find(member, "databases", db)
     if row is None or row["version"] != request.args["version"]:
         raise MongoError(

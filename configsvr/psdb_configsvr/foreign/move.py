@@ -105,7 +105,9 @@ class ForeignMove(Coordinator):
 
     async def _drop(self, end: str) -> None:
         if store.find(self.member, "shards", self.document[end]) is not None:
-            await self.member.linearize()  # the engine cannot tell a deposed primary's command
+            await (
+                self.member.read_concern.linearize()
+            )  # the engine cannot tell a deposed primary's command
             await self._side(end).write({"dropDatabase": 1})
 
     async def rollback(self) -> None:

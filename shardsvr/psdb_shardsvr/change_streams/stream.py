@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from psdb_base import bson_codec, order, resume_tokens
 from psdb_base.errors import Code, MongoError
@@ -14,15 +14,15 @@ from psdb_query.event_pipeline import EventPipeline, check_size, with_document
 from psdb_query.stages.change_stream import ChangeStream
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS
+from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
 from psdb_shardsvr.change_streams import images
 from psdb_shardsvr.change_streams.events import Change
 from psdb_shardsvr.change_streams.feed import Feed, Read
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.ports import Ports
+from psdb_store.engine import Engine
 from psdb_store.records.states import Committed
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
+from psdb_world.ports import Clock
 
 _PART_BYTES_MAX: Final = 47_000_000
 """Of an event on its way to a router, whose stages may make it smaller: what a message holds."""
@@ -41,6 +41,61 @@ class Start(NamedTuple):
     floor: str
 
 
+class ChangeStreams:
+    """The state shared by a member's change streams.
+
+    Attributes:
+        feed: Reads the log of the current engine. A stream whose feed was replaced must resume.
+
+    """
+
+    feed: Feed
+
+    def __init__(self, storage: Storage, settings: Settings, clock: Clock) -> None:
+        self.storage = storage
+        self.settings = settings
+        self.clock = clock
+        self._following = False
+
+    def follow(self, engine: Engine) -> None:
+        """Read the log of a new engine, and end the streams that read the previous one."""
+        self.close()
+        self.feed, self._following = Feed(engine), True
+
+    def close(self) -> None:
+        if self._following:
+            self.feed.close()
+
+    async def begin(self, op: Operation, wanted: ChangeStream, *, is_part: bool) -> Start:
+        """Find where a stream begins.
+
+        One that begins now waits for what is prepared: whoever reads the collection next, and has not
+        found a transaction's changes there, hears of them. A router gives its parts a time for that.
+
+        Raises:
+            MongoError: 286 when the log does not go back that far.
+
+        """
+        versions, feed = self.storage.engine.versions, self.feed
+        after = wanted.after
+        if after is not None:
+            index = await feed.index_before(after.time)
+            if after.fragment is None:
+                return Start(index, after.data, after.data)
+            # The event once more, for the parts of it that were not given.
+            floor = resume_tokens.fragment_token(after.data, after.fragment)
+            return Start(index, after.data[:-2], floor)
+        index, start = versions.commit_index, versions.committed_at + 1
+        if wanted.start is not None:
+            start = wanted.start
+            index = await feed.index_before(start)
+        prepared = self.storage.engine.state.prepared
+        if len(prepared) and (is_part or wanted.start is None):
+            await op.wait(prepared.settled(wanted.scope or None, start))
+        mark = resume_tokens.high_water_mark(start)
+        return Start(index, mark, mark)
+
+
 class ChangeStreamSource:
     """Gives events as they are committed.
 
@@ -52,7 +107,7 @@ class ChangeStreamSource:
 
     def __init__(
         self,
-        member: Member,
+        streams: ChangeStreams,
         pipeline: EventPipeline,
         ports: Ports,
         env: Env,
@@ -61,8 +116,8 @@ class ChangeStreamSource:
         is_part: bool,
     ) -> None:
         """Begin. A router merges it with those of other shards where it `is_part` of a stream."""
-        self._member = member
-        self._feed = feed_of(member)
+        self._streams = streams
+        self._feed = streams.feed
         self._pipeline = pipeline
         self._wanted = pipeline.wanted
         self._ports = ports
@@ -91,7 +146,7 @@ class ChangeStreamSource:
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events; none when there are none yet."""
         self._ports.op = op
-        if self._feed is not self._member.change_feed:
+        if self._feed is not self._streams.feed:
             raise MongoError(
                 Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
                 "this member has taken over another one's data: resume the change stream",
@@ -189,18 +244,17 @@ class ChangeStreamSource:
 
     def _images_since(self) -> int:
         """Return the wall time from which on images are shown."""
-        member = self._member
-        kept = member.settings.get(CHANGE_STREAM_OPTIONS).get("preAndPostImages", {})
+        kept = self._streams.settings.get(CHANGE_STREAM_OPTIONS).get("preAndPostImages", {})
         seconds = kept.get("expireAfterSeconds", "off")
-        return 0 if seconds == "off" else member.world.clock.now_ms() - int(seconds) * 1000
+        return 0 if seconds == "off" else self._streams.clock.now_ms() - int(seconds) * 1000
 
     def _look_up(self, change: Change) -> Document | None:
         """Return the document that an update was about as it is committed now."""
-        collection = self._member.engine.collection(change.db, change.collection)
+        collection = self._streams.storage.engine.collection(change.db, change.collection)
         if collection is None or bytes(collection.uuid) != change.uuid or change.key is None:
             return None
         key = order.key(change.key["_id"], collection.collation)
-        record = Committed(collection, self._member.engine.versions).by_id(key)
+        record = Committed(collection, self._streams.storage.engine.versions).by_id(key)
         return None if record is None else record.document()
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
@@ -236,43 +290,6 @@ class ChangeStreamSource:
 
 def _token_of(change: Change) -> str:
     return change.data
-
-
-def feed_of(member: Member) -> Feed:
-    """Return the log as the streams of a member that has begun read it."""
-    feed = member.change_feed
-    assert feed is not None, "the member has begun"
-    return feed
-
-
-async def begin(member: Member, op: Operation, wanted: ChangeStream, *, is_part: bool) -> Start:
-    """Find where a stream begins.
-
-    One that begins now waits for what is prepared: whoever reads the collection next, and has not
-    found a transaction's changes there, hears of them. A router gives its parts a time for that.
-
-    Raises:
-        MongoError: 286 when the log does not go back that far.
-
-    """
-    versions, feed = member.engine.versions, feed_of(member)
-    after = wanted.after
-    if after is not None:
-        index = await feed.index_before(after.time)
-        if after.fragment is None:
-            return Start(index, after.data, after.data)
-        # The event once more, for the parts of it that were not given.
-        floor = resume_tokens.fragment_token(after.data, after.fragment)
-        return Start(index, after.data[:-2], floor)
-    index, start = versions.commit_index, versions.committed_at + 1
-    if wanted.start is not None:
-        start = wanted.start
-        index = await feed.index_before(start)
-    prepared = member.engine.state.prepared
-    if len(prepared) and (is_part or wanted.start is None):
-        await op.wait(prepared.settled(wanted.scope or None, start))
-    mark = resume_tokens.high_water_mark(start)
-    return Start(index, mark, mark)
 
 
 def resume_position(source: Any, pending: list[bytes], batch: list[bytes]) -> str | None:

@@ -7,7 +7,8 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions import two_phase_commit
-from psdb_shardsvr.transactions.sessions import SessionTransaction, aborted, committed, session_of
+from psdb_shardsvr.transactions.session_transaction import SessionTransaction
+from psdb_shardsvr.transactions.sessions import aborted, committed, session_of
 from psdb_world.hybrid_clock import time_of
 
 

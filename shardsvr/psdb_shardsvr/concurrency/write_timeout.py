@@ -10,12 +10,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from psdb_server.dispatch.operations import shutting_down
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.tasks import BackgroundTasks
 
 T = TypeVar("T")
 _COMMIT_SECONDS: Final = 0.5
@@ -42,7 +40,7 @@ class WriteTimeout:
         self._since = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    async def run(self, member: Member, work: Coroutine[Any, Any, T]) -> T:
+    async def run(self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T]) -> T:
         """Return what the work gives; raise WriteTimeoutError when it waited for commits too long.
 
         It is carried through then all the same: a write that is not acknowledged in time is not
@@ -50,7 +48,7 @@ class WriteTimeout:
         """
         token = _current.set(self)
         try:
-            task = member.tasks.detach(work)
+            task = tasks.detach(work)
             task.add_done_callback(self._end)
         finally:
             _current.reset(token)

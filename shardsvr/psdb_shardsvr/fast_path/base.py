@@ -179,7 +179,7 @@ class FastPathCommand:
                 (last is not None and last.txn_number >= number)
                 or member.era.end is None
                 or (ran is not None and (ran.number >= number or ran.is_open))
-                or lsid in member.steps.turns
+                or lsid in member.session_checkout
             ):
                 return False
         return True
@@ -227,9 +227,7 @@ class FastPathCommand:
                 await member.engine.committed(member.engine.log_end)
             else:
                 concern = known.generic.write_concern
-                failure = await replicated_writes.settle(
-                    member, member.replica_set, concern, term, None
-                )
+                failure = await replicated_writes.settle(member.replica_set, concern, term, None)
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:

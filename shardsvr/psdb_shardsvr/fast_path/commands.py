@@ -110,7 +110,7 @@ class Insert(FastPathCommand):
         acknowledge = partial(self.acknowledge, known, _INSERTED)
         document, line = documents.as_it_is(raw) or (None, b"")
         if document is None:
-            raw, document = documents.prepare_insert(self.member, raw)
+            raw, document = self.member.preparer.prepare_insert(raw)
         elif self.is_unsharded and insert_alone(
             engine.writer,
             engine.clock.next(wall_ms),

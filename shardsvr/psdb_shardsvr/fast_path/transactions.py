@@ -10,7 +10,7 @@ from psdb_base.session_id import SessionId
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand
-from psdb_shardsvr.transactions.sessions import SessionTransaction
+from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.writes import documents
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import Connection
@@ -46,7 +46,12 @@ class StagedInsert(FastPathCommand):
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Stage it, where nothing can stand against it."""
         member, lsid, number, raw = self.member, known.lsid, known.txn_number, known.statement
-        if lsid is None or number is None or lsid in member.steps.turns or member.era.end is None:
+        if (
+            lsid is None
+            or number is None
+            or lsid in member.session_checkout
+            or member.era.end is None
+        ):
             return None
         document, _ = documents.as_it_is(raw) or (None, None)
         if document is None or collection.busy is not None:
@@ -89,7 +94,7 @@ class Ending(FastPathCommand):
         if (
             lsid is None
             or number is None
-            or lsid in member.steps.turns
+            or lsid in member.session_checkout
             or member.profiler.active
             or member.fail_points.active
             or member.settings.any_set

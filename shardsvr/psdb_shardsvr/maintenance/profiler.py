@@ -20,10 +20,15 @@ from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.dispatch.operations import Operation, Statement
 from psdb_shardsvr.catalog.collections import PROFILE
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_query.filters import Filter
-    from psdb_shardsvr.member import Member
 
 SIZE_BYTES: Final = 1024 * 1024
 _INTERNAL: Final = frozenset({"admin", "config", "local"})
@@ -92,69 +97,99 @@ class Profiler:
         self.active = self._default > 0 or any(one.level for one in self._levels.values())
 
 
-def record(
-    member: Member, op: Operation, micros: int, raw: bytes | None, error: BaseException | None
-) -> None:
-    """Keep an operation that ended, where its database's level says so.
+class ProfileWriter:
+    """Writes finished operations to `system.profile`."""
 
-    Args:
-        member: The member that ran it.
-        op: The operation.
-        micros: How long it took.
-        raw: The body of its reply, None without one.
-        error: What it failed with.
+    def __init__(
+        self,
+        world: World,
+        profiler: Profiler,
+        storage: Storage,
+        catalog: LocalCatalog,
+        contexts: QueryContexts,
+        admission: WriteAdmission,
+        tasks: BackgroundTasks,
+    ) -> None:
+        self._world = world
+        self._profiler = profiler
+        self._storage = storage
+        self._catalog = catalog
+        self._contexts = contexts
+        self._admission = admission
+        self._tasks = tasks
+        self._log = world.log.bind(component="COMMAND")
 
-    """
-    level = member.profiler.level(op.db)
-    if not level.level or op.name == "profile":
-        return
-    if op.ns == f"{op.db}.{PROFILE}" and op.name in _WRITES:
-        return  # it was refused: clients only read there
-    if level.filter is None:
-        if level.level == 1 and micros < member.slow_ms * 1000:
+    def record(
+        self,
+        op: Operation,
+        micros: int,
+        raw: bytes | None,
+        error: BaseException | None,
+        *,
+        slow_ms: int,
+        sample_rate: float,
+    ) -> None:
+        """Keep an operation that ended, where its database's level says so.
+
+        Args:
+            member: The member that ran it.
+            op: The operation.
+            micros: How long it took.
+            raw: The body of its reply, None without one.
+            error: What it failed with.
+
+        """
+        level = self._profiler.level(op.db)
+        if not level.level or op.name == "profile":
             return
-        if member.sample_rate < 1 and member.world.random.random() >= member.sample_rate:
+        if op.ns == f"{op.db}.{PROFILE}" and op.name in _WRITES:
+            return  # it was refused: clients only read there
+        if level.filter is None:
+            if level.level == 1 and micros < slow_ms * 1000:
+                return
+            if sample_rate < 1 and self._world.random.random() >= sample_rate:
+                return
+        for entry in entries_of(self._world.clock.now_ms(), op, micros, raw, error):
+            if level.filter is None or level.filter.matches(entry, self._contexts.env()):
+                self._write(op.db, entry)
+
+    async def _write_first(self, db: str, entry: Document) -> None:
+        """Make the collection that the level of `--profile` asks for, for its first entry."""
+        try:
+            await self._catalog.create_quietly(db, PROFILE, {"capped": True, "size": SIZE_BYTES})
+        except MongoError:
+            return  # no longer primary, or the disk failed: there is nothing to keep it in
+        self._write(db, entry)
+
+    def _write(self, db: str, entry: Document) -> None:
+        if not self._admission.may_start():
             return
-    for entry in entries_of(member, op, micros, raw, error):
-        if level.filter is None or level.filter.matches(entry, member.contexts.env()):
-            _write(member, op.db, entry)
-
-
-async def _write_first(member: Member, db: str, entry: Document) -> None:
-    """Make the collection that the level of `--profile` asks for, for its first entry."""
-    try:
-        await member.catalog.create_quietly(db, PROFILE, {"capped": True, "size": SIZE_BYTES})
-    except MongoError:
-        return  # no longer primary, or the disk failed: there is nothing to keep it in
-    _write(member, db, entry)
-
-
-def _write(member: Member, db: str, entry: Document) -> None:
-    if not member.is_primary or member.fsync_lock.locks:
-        return
-    collection = member.engine.collection(db, PROFILE)
-    if collection is None:
-        if db in member.engine.databases():
-            member.tasks.keep(_write_first(member, db, entry))
-        return
-    if collection.busy is not None:
-        return
-    # MongoDB's entries have no `_id`; here every document has one.
-    entry = {"_id": member.world.random.object_id(), **entry}
-    raw = bson_codec.encode(entry)
-    if len(raw) > _ENTRY_BYTES_MAX:
-        shown = {"$truncated": str(entry["command"])[:1024]}
-        entry.pop("originatingCommand", None)
-        entry.pop("execStats", None)
-        raw = bson_codec.encode({**entry, "command": shown})
-    try:
-        with member.engine.unit() as unit:
-            unit.insert(collection, raw)
-            unit.commit()
-    except MongoError as error:
-        member.log.warning(
-            20704, "Caught exception while trying to profile", op=entry["op"], error=error.code_name
-        )
+        collection = self._storage.engine.collection(db, PROFILE)
+        if collection is None:
+            if db in self._storage.engine.databases():
+                self._tasks.keep(self._write_first(db, entry))
+            return
+        if collection.busy is not None:
+            return
+        # MongoDB's entries have no `_id`; here every document has one.
+        entry = {"_id": self._world.random.object_id(), **entry}
+        raw = bson_codec.encode(entry)
+        if len(raw) > _ENTRY_BYTES_MAX:
+            shown = {"$truncated": str(entry["command"])[:1024]}
+            entry.pop("originatingCommand", None)
+            entry.pop("execStats", None)
+            raw = bson_codec.encode({**entry, "command": shown})
+        try:
+            with self._storage.engine.unit() as unit:
+                unit.insert(collection, raw)
+                unit.commit()
+        except MongoError as error:
+            self._log.warning(
+                20704,
+                "Caught exception while trying to profile",
+                op=entry["op"],
+                error=error.code_name,
+            )
 
 
 def op_kind(name: str) -> str:
@@ -163,10 +198,10 @@ def op_kind(name: str) -> str:
 
 
 def entries_of(
-    member: Member, op: Operation, micros: int, raw: bytes | None, error: BaseException | None
+    now_ms: int, op: Operation, micros: int, raw: bytes | None, error: BaseException | None
 ) -> list[Document]:
     """Return the entries of an operation: one, of updates and deletes one a statement."""
-    tail = _tail(member, op)
+    tail = _tail(now_ms, op)
     if op.statements:
         return [_statement(op, statement, raw) | tail for statement in op.statements]
     entry: Document = {
@@ -300,9 +335,9 @@ def _reply(raw: bytes | None) -> Document:
     return {} if raw is None else bson_codec.decode(raw)
 
 
-def _tail(member: Member, op: Operation) -> Document:
+def _tail(now_ms: int, op: Operation) -> Document:
     """Return the fields that tell when and for whom."""
-    tail: Document = {"ts": DatetimeMS(member.world.clock.now_ms())}
+    tail: Document = {"ts": DatetimeMS(now_ms)}
     connection = op.connection
     if connection is not None:
         tail["client"] = connection.peer[0]

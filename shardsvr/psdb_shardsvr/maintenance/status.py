@@ -8,30 +8,40 @@ from bson.int64 import Int64
 
 from psdb_base.values import Document
 from psdb_shardsvr.catalog import compatibility
+from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.maintenance.ttl import TtlMonitor
+from psdb_shardsvr.transactions.metrics import TransactionMetrics
+from psdb_store.engine import Engine
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
     from psdb_store.records.collection import Collection
 
-_PRIMARY: Final = "isWritablePrimary"
 _INTERNAL: Final = ("admin", "config", "local")
 
 
-def sections(member: Member) -> Document:
-    """Return the sections; `repl` is there on members of a replica set."""
+def sections(
+    engine: Engine,
+    monitor: TtlMonitor,
+    lock: FsyncLock,
+    transactions: TransactionMetrics,
+    *,
+    repl: Document | None,
+    durability: str,
+) -> Document:
+    """Return the sections; `repl` is the section of that name, or None on a standalone."""
     # What a standalone applies are the entries of its own log, when it starts.
-    applied = {} if member.replica_set is None else member.engine.state.applier.effects
-    ttl = {"deletedDocuments": Int64(member.ttl_deleted), "passes": Int64(member.ttl_passes)}
-    major, minor = compatibility.version_of(member.engine).split(".")
+    applied = {} if repl is None else engine.state.applier.effects
+    ttl = {"deletedDocuments": Int64(monitor.deleted), "passes": Int64(monitor.passes)}
+    major, minor = compatibility.version_of(engine).split(".")
     return {
-        **({} if member.replica_set is None else {"repl": _repl(member)}),
-        "catalogStats": _catalog(member.engine.catalog.all()),
+        **({} if repl is None else {"repl": repl}),
+        "catalogStats": _catalog(engine.catalog.all()),
         "featureCompatibilityVersion": {
             "major": int(major),
             "minor": int(minor),
             "transitioning": 0,
         },
-        "locks": _locks(member),
+        "locks": _locks(lock),
         "metrics": {"ttl": ttl},
         "mirroredReads": {"seen": Int64(0), "sent": Int64(0)},
         "opcountersRepl": {
@@ -49,16 +59,12 @@ def sections(member: Member) -> Document:
             "readOnly": False,
             "persistent": True,
             "backupCursorOpen": False,
-            "durability": member.options.get("storage", {}).get("durability", "disk"),
-            **member.engine.stats(),
+            "durability": durability,
+            **engine.stats(),
         },
-        "transactions": member.transactions.metrics.describe(),
+        "transactions": transactions.describe(),
         "ttl": ttl,
     }
-
-
-def _repl(member: Member) -> Document:
-    return {"topologyVersion": member.topology_version(), **member.describe_role(_PRIMARY)}
 
 
 def _catalog(collections: list[Collection]) -> Document:
@@ -77,9 +83,8 @@ def _catalog(collections: list[Collection]) -> Document:
     }
 
 
-def _locks(member: Member) -> Document:
+def _locks(lock: FsyncLock) -> Document:
     """Tell of the one lock there is: writes enter by it (`w`), `fsync` holds it alone (`R`)."""
-    lock = member.fsync_lock
     return {
         "Global": {
             "acquireCount": {"w": Int64(lock.entered), "R": Int64(lock.locked)},

@@ -8,123 +8,138 @@ small units and gives the loop a turn between them.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.errors import MongoError
+from psdb_server.parameters import Parameters
+from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.storage import Storage
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
+from psdb_world.ports import World
 
 SLEEP: Final = "ttlMonitorSleepSecs"
 UNIT_DOCUMENTS: Final = 128
 
 
-async def monitor(member: Member) -> None:
-    """Delete expired documents now and then, until cancelled."""
-    log = member.world.log.bind(component="INDEX")
-    while True:
-        await _pause(member)
-        enabled = member.parameters["ttlMonitorEnabled"] and member.is_primary
-        if not enabled or member.fsync_lock.locks:
-            continue
-        deleted = member.ttl_deleted
-        try:
-            await sweep(member)
-        except MongoError as error:
-            log.warning(5400703, "TTL pass ended early", error=str(error))
-        member.ttl_passes += 1
-        log.debug(1, 7100010, "TTL pass done", numDeleted=member.ttl_deleted - deleted)
-
-
-async def _pause(member: Member) -> None:
-    """Wait for as long as the parameter says, also when it is set meanwhile."""
-    clock = member.world.clock
-    begun = clock.monotonic()
-    while (left := begun + member.parameters[SLEEP] - clock.monotonic()) > 0:
-        member.ttl_reset.clear()
-        try:
-            async with asyncio.timeout(left):
-                await member.ttl_reset.wait()
-        except TimeoutError:
-            return
-
-
-async def sweep(member: Member) -> None:
-    """Make one pass over all TTL indexes."""
-    for db in member.engine.databases():
-        for collection in list(member.engine.collections(db)):
-            for index in list(collection.indexes.values()):
-                if index.expire_after_seconds is not None:
-                    await _sweep_index(member, collection, index)
-            await _sweep_collection(member, collection)
-
-
-async def _sweep_collection(member: Member, collection: Collection) -> None:
-    """Delete what a clustered or time-series collection itself lets expire."""
-    seconds = collection.options.get("expireAfterSeconds")
-    if seconds is None:
-        return
-    if collection.is_clustered and collection.id_index is not None:
-        await _sweep_index(member, collection, collection.id_index, float(seconds))
-    elif collection.is_timeseries:
-        await _sweep_measurements(member, collection, float(seconds))
-
-
-async def _sweep_measurements(member: Member, collection: Collection, seconds: float) -> None:
-    """Delete measurements whose time has passed; they come in no particular order."""
-    name = collection.options["timeseries"]["timeField"]
-    horizon = member.world.clock.now_ms() - int(seconds * 1000)
-    after: int | None = None
-    while True:
-        while collection.busy is not None:
-            await collection.busy
-        if member.fsync_lock.locks or collection.dropped:
-            return
-        records = collection.scan(after, UNIT_DOCUMENTS)
-        if not records:
-            return
-        after = records[-1].rid
-        unit = member.engine.unit("ttl")
-        for record in records:
-            time = record.peek().get(name)
-            if type(time) is DatetimeMS and int(time) <= horizon:
-                unit.delete(collection, record)
-                member.ttl_deleted += 1
-        unit.commit()
-        await asyncio.sleep(0)
-
-
-async def _sweep_index(
-    member: Member, collection: Collection, index: Index, seconds: float | None = None
-) -> None:
-    while True:
-        while collection.busy is not None:
-            await collection.busy
-        if member.fsync_lock.locks:
-            return
-        if member.engine.collection(collection.db, collection.name) is not collection:
-            return
-        rids = index.expired(member.world.clock.now_ms(), UNIT_DOCUMENTS, seconds)
-        if not rids or collection.indexes.get(index.name) is not index:
-            return
-        unit = member.engine.unit("ttl")
-        deleted = 0
-        for rid in rids:
-            record = collection.get(rid)
-            if record is not None and not _is_claimed(collection, rid):
-                unit.delete(collection, record)
-                deleted += 1
-        unit.commit()
-        member.ttl_deleted += deleted
-        if not deleted:
-            return
-        await asyncio.sleep(0)
-
-
 def _is_claimed(collection: Collection, rid: int) -> bool:
     """Tell whether a transaction is changing a document, which can wait for the next pass."""
     return collection.claims is not None and rid in collection.claims.records
+
+
+class TtlMonitor:
+    """The background task that deletes expired documents.
+
+    Attributes:
+        passes, deleted: The counters of `serverStatus`.
+        rescheduled: Set when `ttlMonitorSleepSecs` changes, to end the current pause.
+
+    """
+
+    def __init__(
+        self, world: World, parameters: Parameters, storage: Storage, admission: WriteAdmission
+    ) -> None:
+        self._world = world
+        self._parameters = parameters
+        self._storage = storage
+        self._admission = admission
+        self.passes = 0
+        self.deleted = 0
+        self.rescheduled = asyncio.Event()
+
+    async def run(self) -> None:
+        """Delete expired documents now and then, until cancelled."""
+        log = self._world.log.bind(component="INDEX")
+        while True:
+            await self._pause()
+            if not self._parameters["ttlMonitorEnabled"] or not self._admission.may_start():
+                continue
+            deleted = self.deleted
+            try:
+                await self.sweep()
+            except MongoError as error:
+                log.warning(5400703, "TTL pass ended early", error=str(error))
+            self.passes += 1
+            log.debug(1, 7100010, "TTL pass done", numDeleted=self.deleted - deleted)
+
+    async def _pause(self) -> None:
+        """Wait for as long as the parameter says, also when it is set meanwhile."""
+        clock = self._world.clock
+        begun = clock.monotonic()
+        while (left := begun + self._parameters[SLEEP] - clock.monotonic()) > 0:
+            self.rescheduled.clear()
+            try:
+                async with asyncio.timeout(left):
+                    await self.rescheduled.wait()
+            except TimeoutError:
+                return
+
+    async def sweep(self) -> None:
+        """Make one pass over all TTL indexes."""
+        for db in self._storage.engine.databases():
+            for collection in list(self._storage.engine.collections(db)):
+                for index in list(collection.indexes.values()):
+                    if index.expire_after_seconds is not None:
+                        await self._sweep_index(collection, index)
+                await self._sweep_collection(collection)
+
+    async def _sweep_collection(self, collection: Collection) -> None:
+        """Delete what a clustered or time-series collection itself lets expire."""
+        seconds = collection.options.get("expireAfterSeconds")
+        if seconds is None:
+            return
+        if collection.is_clustered and collection.id_index is not None:
+            await self._sweep_index(collection, collection.id_index, float(seconds))
+        elif collection.is_timeseries:
+            await self._sweep_measurements(collection, float(seconds))
+
+    async def _sweep_measurements(self, collection: Collection, seconds: float) -> None:
+        """Delete measurements whose time has passed; they come in no particular order."""
+        name = collection.options["timeseries"]["timeField"]
+        horizon = self._world.clock.now_ms() - int(seconds * 1000)
+        after: int | None = None
+        while True:
+            while collection.busy is not None:
+                await collection.busy
+            if not self._admission.may_start() or collection.dropped:
+                return
+            records = collection.scan(after, UNIT_DOCUMENTS)
+            if not records:
+                return
+            after = records[-1].rid
+            unit = self._storage.engine.unit("ttl")
+            for record in records:
+                time = record.peek().get(name)
+                if type(time) is DatetimeMS and int(time) <= horizon:
+                    unit.delete(collection, record)
+                    self.deleted += 1
+            unit.commit()
+            await asyncio.sleep(0)
+
+    async def _sweep_index(
+        self, collection: Collection, index: Index, seconds: float | None = None
+    ) -> None:
+        while True:
+            while collection.busy is not None:
+                await collection.busy
+            if not self._admission.may_start():
+                return
+            if self._storage.engine.collection(collection.db, collection.name) is not collection:
+                return
+            rids = index.expired(self._world.clock.now_ms(), UNIT_DOCUMENTS, seconds)
+            if not rids or collection.indexes.get(index.name) is not index:
+                return
+            unit = self._storage.engine.unit("ttl")
+            deleted = 0
+            for rid in rids:
+                record = collection.get(rid)
+                if record is not None and not _is_claimed(collection, rid):
+                    unit.delete(collection, record)
+                    deleted += 1
+            unit.commit()
+            self.deleted += deleted
+            if not deleted:
+                return
+            await asyncio.sleep(0)

@@ -20,145 +20,188 @@ from psdb_query.updates import Update, compile_update
 from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.arguments.out_target import replacement_options
+from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import not_on_view
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.catalog.timeseries import check_measurement
+from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents
+from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.update_outcomes import Outcomes
+from psdb_shardsvr.writes.validation import Validators
+from psdb_shardsvr.writes.writer import Writer
 from psdb_store.indexes.index import IdIndex
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import Random
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
-    from psdb_shardsvr.member import Member
-    from psdb_shardsvr.pipelines.ports import Ports
 
+_BY: Final = "aggregate"
 UNIT_DOCUMENTS: Final = 256
 
 
-def _check_target(member: Member, db: str, name: str) -> Collection | None:
-    """Return the target when it is there; refuse views."""
-    check_new_collection_name(db, name)
-    collection = member.engine.collection(db, name)
-    if collection is not None and collection.is_view:
-        raise not_on_view(collection)
-    return collection
+class OutputStages:
+    """Executes `$out` and `$merge`."""
 
+    def __init__(
+        self,
+        storage: Storage,
+        catalog: LocalCatalog,
+        collections: CollectionAccess,
+        contexts: QueryContexts,
+        validators: Validators,
+        preparer: DocumentPreparer,
+        clock: HybridClock,
+        random: Random,
+    ) -> None:
+        self.storage = storage
+        self.catalog = catalog
+        self.collections = collections
+        self.contexts = contexts
+        self.validators = validators
+        self.preparer = preparer
+        self.clock = clock
+        self.random = random
 
-async def out(ports: Ports, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
-    """Replace the target by the documents of a pipeline."""
-    member = ports.member
-    check_new_collection_name(target.database, target.collection)
-    old = member.engine.collection(target.database, target.collection)
-    options = replacement_options(target, None if old is None else old.options)
-    name = f"{OUT_PREFIX}{member.world.random.uuid().hex()}"
-    env = member.contexts.env()
-    member.catalog.check_database_case(target.database)
-    made = await member.collections.create(ports.op, target.database, name, options)
-    try:
-        if old is not None:
-            for index in list(old.indexes.values()):
-                if index.name not in made.indexes:
-                    await member.catalog.change(member.engine.create_index(made, index.spec))
-        async for batch in batches:
-            await _fill(ports, made, batch, env)
-        await member.catalog.change(
-            member.engine.rename_collection(
-                made, target.database, target.collection, drop_target=True
+    async def out(
+        self, op: Operation, target: OutTarget, batches: AsyncIterator[Batch], *, validates: bool
+    ) -> None:
+        """Replace the target by the documents of a pipeline."""
+        check_new_collection_name(target.database, target.collection)
+        old = self.collections.latest(op, target.database, target.collection)
+        options = replacement_options(target, None if old is None else old.options)
+        name = f"{OUT_PREFIX}{self.random.uuid().hex()}"
+        env = self.contexts.env()
+        self.catalog.check_database_case(target.database)
+        made = await self.collections.create(op, target.database, name, options)
+        try:
+            if old is not None:
+                for index in list(old.indexes.values()):
+                    if index.name not in made.indexes:
+                        await self.catalog.change(
+                            self.storage.engine.create_index(made, index.spec)
+                        )
+            async for batch in batches:
+                await self._fill(op, made, batch, env, validates=validates)
+            await self.catalog.change(
+                self.storage.engine.rename_collection(
+                    made, target.database, target.collection, drop_target=True
+                )
             )
-        )
-    except BaseException:
-        if member.engine.collection(target.database, name) is made:
-            await member.catalog.change(member.engine.drop_collection(made))
-        raise
+        except BaseException:
+            if self.storage.engine.collection(target.database, name) is made:
+                await self.catalog.change(self.storage.engine.drop_collection(made))
+            raise
 
+    async def _fill(
+        self, op: Operation, collection: Collection, batch: Batch, env: Env, *, validates: bool
+    ) -> None:
+        writer = Writer(self.storage.engine, _BY)
+        for start in range(0, len(batch), UNIT_DOCUMENTS):
+            await self.storage.engine.room()
+            unit = writer.unit()
+            try:
+                for document in batch[start : start + UNIT_DOCUMENTS]:
+                    raw, whole = self.preparer.prepare_insert(bson_codec.encode(document))
+                    if collection.is_timeseries:
+                        check_measurement(collection, whole)
+                    if validates:
+                        self.validators.check(collection, whole, env)
+                    unit.insert(collection, raw, whole)
+            finally:
+                writer.commit(unit)
+            await op.checkpoint(UNIT_DOCUMENTS)
 
-async def _fill(ports: Ports, collection: Collection, batch: Batch, env: Env) -> None:
-    member = ports.member
-    for start in range(0, len(batch), UNIT_DOCUMENTS):
-        await member.engine.room()
-        unit = ports.writer.unit()
-        try:
-            for document in batch[start : start + UNIT_DOCUMENTS]:
-                raw, whole = documents.prepare_insert(member, bson_codec.encode(document))
-                if collection.is_timeseries:
-                    check_measurement(collection, whole)
-                if ports.validates:
-                    member.validators.check(collection, whole, env)
-                unit.insert(collection, raw, whole)
-        finally:
-            ports.writer.commit(unit)
-        await ports.checkpoint(UNIT_DOCUMENTS)
+    def merge_key(self, op: Operation, target: MergeTarget) -> MergeKey:
+        """Find by what documents are the same; there has to be a unique index for it."""
+        collection = self._check_target(op, target.database, target.collection)
+        if collection is not None and collection.is_timeseries:
+            raise not_on_view(collection)
+        if target.on is None or (target.on == ("_id",) and collection is None):
+            return MergeKey()
+        for index in [] if collection is None else collection.indexes.values():
+            unique = index.unique or isinstance(index, IdIndex)
+            if (
+                unique
+                and sorted(index.key_pattern) == sorted(target.on)
+                and index.partial is None
+                and same_collation(index.collation, target.collation)
+            ):
+                return MergeKey(target.on, index.sparse)
+        if collection is not None and collection.is_clustered and target.on == ("_id",):
+            return MergeKey()
+        raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
 
+    async def merge(
+        self,
+        op: Operation,
+        target: MergeTarget,
+        key: MergeKey,
+        batch: Batch,
+        env: Env,
+        *,
+        validates: bool,
+    ) -> MongoError | None:
+        """Write a batch into the target as `$merge` says; return the first error of a statement."""
+        failed: MongoError | None = None
+        for statement in target.statements(batch, env, key):
+            await self.storage.engine.room()
+            merging = _Merge(self, statement, env, target, validates=validates)
+            collection = await self._merged_into(op, target, statement)
+            try:
+                while not await merging.attempt(op, collection):
+                    collection = await self._merged_into(op, target, statement)
+            except MongoError as error:
+                failed = failed or error
+            await op.checkpoint(1)
+        return failed
 
-def merge_key(ports: Ports, target: MergeTarget) -> MergeKey:
-    """Find by what documents are the same; there has to be a unique index for it."""
-    collection = _check_target(ports.member, target.database, target.collection)
-    if collection is not None and collection.is_timeseries:
-        raise not_on_view(collection)
-    if target.on is None or (target.on == ("_id",) and collection is None):
-        return MergeKey()
-    for index in [] if collection is None else collection.indexes.values():
-        unique = index.unique or isinstance(index, IdIndex)
-        if (
-            unique
-            and sorted(index.key_pattern) == sorted(target.on)
-            and index.partial is None
-            and same_collation(index.collation, target.collation)
-        ):
-            return MergeKey(target.on, index.sparse)
-    if collection is not None and collection.is_clustered and target.on == ("_id",):
-        return MergeKey()
-    raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
+    async def _merged_into(
+        self, op: Operation, target: MergeTarget, statement: MergeStatement
+    ) -> Collection | None:
+        """Return the target as it is now, made if the statement may insert."""
+        if statement.upsert or statement.kind == "insert":
+            return await self.collections.for_write(op, target.database, target.collection)
+        collection = await self.collections.ready(op, target.database, target.collection)
+        self._check_target(op, target.database, target.collection)
+        return collection
 
-
-async def merge(
-    ports: Ports, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
-) -> MongoError | None:
-    """Write a batch into the target as `$merge` says; return the first error of a statement."""
-    member = ports.member
-    failed: MongoError | None = None
-    for statement in target.statements(batch, env, key):
-        await member.engine.room()
-        merging = _Merge(ports, statement, env, target)
-        collection = await _merged_into(member, ports.op, target, statement)
-        try:
-            while not await merging.attempt(ports.op, collection):
-                collection = await _merged_into(member, ports.op, target, statement)
-        except MongoError as error:
-            failed = failed or error
-        await ports.checkpoint(1)
-    return failed
-
-
-async def _merged_into(
-    member: Member, op: Operation, target: MergeTarget, statement: MergeStatement
-) -> Collection | None:
-    """Return the target as it is now, made if the statement may insert."""
-    if statement.upsert or statement.kind == "insert":
-        return await member.collections.for_write(op, target.database, target.collection)
-    collection = await member.collections.ready(op, target.database, target.collection)
-    _check_target(member, target.database, target.collection)
-    return collection
+    def _check_target(self, op: Operation, db: str, name: str) -> Collection | None:
+        """Return the target when it is there; refuse views."""
+        check_new_collection_name(db, name)
+        collection = self.collections.latest(op, db, name)
+        if collection is not None and collection.is_view:
+            raise not_on_view(collection)
+        return collection
 
 
 class _Merge:
     """One statement of a `$merge`, carried out without an await."""
 
     def __init__(
-        self, ports: Ports, statement: MergeStatement, env: Env, target: MergeTarget
+        self,
+        stages: OutputStages,
+        statement: MergeStatement,
+        env: Env,
+        target: MergeTarget,
+        *,
+        validates: bool,
     ) -> None:
-        self.member = ports.member
-        self.writer = ports.writer
+        self._stages = stages
+        self.writer = Writer(stages.storage.engine, _BY)
         self.collection: Collection | None = None
         self.statement = statement
         self.env = env
         self.collation = target.collation
-        self.validates = ports.validates
+        self.validates = validates
         self._outcomes: Outcomes | None = None
         self._found: list[Record] = []
 
@@ -183,7 +226,7 @@ class _Merge:
         statement = self.statement
         if statement.kind == "insert":
             self._insert(
-                *documents.prepare_insert(self.member, bson_codec.encode(statement.document))
+                *self._stages.preparer.prepare_insert(bson_codec.encode(statement.document))
             )
             return True
         record = None if self.collection is None else self._find(self.collection)
@@ -197,14 +240,14 @@ class _Merge:
             )
         if statement.upsert:
             made = self._compiled(self._context()).upsert(
-                statement.filter, self.env, self.member.world.random.object_id
+                statement.filter, self.env, self._stages.random.object_id
             )
             self._insert(*documents.prepare_update(made), upsert=True)
         return True
 
     def _context(self) -> CompileContext:
         collation = self.collation
-        return self.member.contexts.context(
+        return self._stages.contexts.context(
             None if collation is None else collation.document(), scripts=True
         )
 
@@ -213,7 +256,7 @@ class _Merge:
         spec = filled_update(
             {"u": statement.update, "c": statement.constants, "upsertSupplied": statement.supplied},
             {},
-            self.member.clock,
+            self._stages.clock,
         )
         return compile_update(
             spec["u"], context, constants=spec["c"], upsert_supplied=statement.supplied
@@ -232,7 +275,7 @@ class _Merge:
     def _insert(self, raw: bytes, document: Document, *, upsert: bool = False) -> None:
         assert self.collection is not None
         if self.validates:
-            self.member.validators.check(self.collection, document, self.env)
+            self._stages.validators.check(self.collection, document, self.env)
         with self.writer.unit() as unit:
             unit.insert(self.collection, raw, document, upsert=upsert)
             self.writer.commit(unit)
@@ -255,7 +298,7 @@ class _Merge:
         if raw == record.raw:
             return True
         if self.validates:
-            self.member.validators.check(self.collection, new, self.env, old)
+            self._stages.validators.check(self.collection, new, self.env, old)
         with self.writer.unit() as unit:
             unit.update(self.collection, record, raw, new, old, kind=self._outcomes.kind)
             self.writer.commit(unit)

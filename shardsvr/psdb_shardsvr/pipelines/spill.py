@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from psdb_server.execution.spill import Spill
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
+from psdb_world.ports import World
 
 
 class SpillFile(Spill):
     """A file that is gone when closed (and swept at the next start)."""
 
-    def __init__(self, member: Member) -> None:
-        disk = member.world.disk
-        folder = f"{member.storage.dbpath}/spill"
+    def __init__(self, world: World, dbpath: str) -> None:
+        disk = world.disk
+        folder = f"{dbpath}/spill"
         disk.make_dirs(folder)
-        self._path = f"{folder}/{member.world.random.uuid().hex()}"
+        self._path = f"{folder}/{world.random.uuid().hex()}"
         super().__init__(disk, disk.open(self._path))
 
     async def close(self) -> None:
@@ -26,9 +22,9 @@ class SpillFile(Spill):
         self._disk.remove(self._path)
 
 
-def sweep(member: Member) -> None:
+def sweep(world: World, dbpath: str) -> None:
     """Remove what an earlier run left behind."""
-    disk = member.world.disk
-    folder = f"{member.storage.dbpath}/spill"
+    disk = world.disk
+    folder = f"{dbpath}/spill"
     for name in disk.list(folder):
         disk.remove(f"{folder}/{name}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.int64 import Int64
 
@@ -18,13 +18,11 @@ from psdb_query.stages.meta import META
 from psdb_query.stages.model import Run
 from psdb_query.stages.spilling import ExternalSort
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.javascript import next_records
 from psdb_shardsvr.planning.planner import plan_query
 from psdb_shardsvr.planning.query import Query
 from psdb_store.records.record import Record
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
 
 _ROW_BYTES: Final = 64
 """What a row takes beside its key."""
@@ -38,9 +36,9 @@ class SpilledSort:
 
     """
 
-    def __init__(self, member: Member, query: Query) -> None:
+    def __init__(self, ports: Ports, query: Query) -> None:
         self.done = False
-        self._member = member
+        self._ports = ports
         self._query = query
         self._left = query.limit
         self._skip = query.skip
@@ -79,9 +77,8 @@ class SpilledSort:
         query, op = self._query, self._op
         assert query.sort is not None
         assert op is not None
-        from psdb_shardsvr.pipelines.ports import Ports
-
-        ports = Ports(self._member, op, query.collection.db, query.collection.name)
+        ports = self._ports
+        ports.op = op
         run = Run(ports, query.env, memory_bytes=query.sort_memory_bytes)
         self._sort = ExternalSort("Sort", run)
         plain = replace(query, sort=None, projection=None, skip=0, limit=None,

@@ -13,9 +13,10 @@ from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.states import State
+from psdb_world.ports import Clock
 
 AWAIT_MS_DEFAULT: Final = 1000
 _SLICE_SECONDS: Final = 0.5
@@ -65,17 +66,19 @@ class TailSource:
 
     def __init__(
         self,
-        member: Member,
-        op: Operation,
+        storage: Storage,
+        clock: Clock,
+        state: State,
         collection: Collection,
         chosen: Filter,
         env: Env,
         projection: Projection | None,
         args: Document,
     ) -> None:
-        self._member = member
+        self._storage = storage
+        self._clock = clock
         self._collection = collection
-        self.state: State = member.collections.state_of(op, collection)
+        self.state = state
         self._filter = chosen
         self._env = env
         self._projection = projection
@@ -145,7 +148,7 @@ class TailSource:
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
         """Return True when something was written, False after the time or at the cursor's end."""
-        engine, clock = self._member.engine, self._member.world.clock
+        engine, clock = self._storage.engine, self._clock
         deadline = clock.monotonic() + milliseconds / 1000
         seen = self.state.next_rid
         while not self.exhausted:

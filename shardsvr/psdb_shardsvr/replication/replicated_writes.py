@@ -26,29 +26,29 @@ from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.replication.write_replies import answer, with_failure
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting"})
 """Routes: the shards refuse who comes with old ones."""
 
 
-async def execute(member: Member, replica_set: ReplicaSet, request: Request, run: Run) -> Reply:
+async def execute(replica_set: ReplicaSet, request: Request, concern: Document, run: Run) -> Reply:
     """Run a command that writes and wait for its write concern."""
-    term, log_end = member.engine.writer.term, member.engine.log_end
+    term, log_end = replica_set.member.engine.writer.term, replica_set.member.engine.log_end
     failed: MongoError | None = None
     reply: Any = None
-    concern = member.write_concern(request)
     limit = _write_timeout(concern)
     try:
         work = run(request)
-        reply = await (work if limit is None else limit.run(member, work))
+        reply = await (work if limit is None else limit.run(replica_set.member.tasks, work))
     except MongoError as error:
         failed = error
     except WriteTimeoutError:
         return _unfinished(replica_set, request, concern, term)
-    has_proof = member.engine.log_end > log_end  # now: what comes later is not waited for
-    failure = await settle(member, replica_set, concern, term, limit)
+    has_proof = (
+        replica_set.member.engine.log_end > log_end
+    )  # now: what comes later is not waited for
+    failure = await settle(replica_set, concern, term, limit)
     if failure is None and not has_proof and _is_final(request.command.name):
         failure = await _confirm_office(replica_set, concern, limit)
     if failed is not None:
@@ -149,32 +149,28 @@ async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
 
 
 async def settle(
-    member: Member,
-    replica_set: ReplicaSet,
-    concern: Document,
-    term: int,
-    limit: WriteTimeout | None = None,
+    replica_set: ReplicaSet, concern: Document, term: int, limit: WriteTimeout | None = None
 ) -> Document | None:
     """Wait until all that was executed in `term` is committed and the concern is met."""
     replica_set.waiters.check_term(term)  # the log's end of who follows may never be committed
     replica_set.waiters.check_running()
-    failure = await _wait(member, replica_set, concern, limit)
+    failure = await _wait(replica_set, concern, limit)
     replica_set.waiters.check_term(term)
     return failure
 
 
 async def _wait(
-    member: Member, replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
+    replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
 ) -> Document | None:
-    index = member.engine.log_end
+    index = replica_set.member.engine.log_end
     if limit is None:
-        await member.engine.committed(index)
+        await replica_set.member.engine.committed(index)
         return await replica_set.waiters.wait_for(index, concern) if concern else None
     from psdb_shardsvr.replication import write_concern as concerns
 
     try:
         async with asyncio.timeout(limit.left):
-            await member.engine.committed(index)
+            await replica_set.member.engine.committed(index)
             return await replica_set.waiters.wait_for(index, concern)
     except TimeoutError:
         assert replica_set.config is not None

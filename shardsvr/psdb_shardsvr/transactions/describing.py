@@ -10,13 +10,14 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.values import Document
+from psdb_world.log import Logger
+from psdb_world.ports import Clock
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
-    from psdb_shardsvr.transactions.sessions import SessionTransaction
+    from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 
 
-def fields(member: Member, transaction: SessionTransaction, running_seconds: float = 0) -> Document:
+def fields(clock: Clock, transaction: SessionTransaction, running_seconds: float = 0) -> Document:
     """Return the field `transaction` of a row.
 
     Args:
@@ -25,7 +26,6 @@ def fields(member: Member, transaction: SessionTransaction, running_seconds: flo
         running_seconds: For how long its command has been running, if one is.
 
     """
-    clock = member.world.clock
     open_seconds = clock.monotonic() - transaction.began
     active_seconds = transaction.active_seconds + running_seconds
     began_ms = clock.now_ms() - int(open_seconds * 1000)
@@ -52,13 +52,13 @@ def _iso(ms: int) -> str:
     return datetime.fromtimestamp(ms / 1000, UTC).isoformat(timespec="milliseconds")
 
 
-def log_slow(member: Member, transaction: SessionTransaction) -> None:
+def log_slow(log: Logger, clock: Clock, slow_ms: int, transaction: SessionTransaction) -> None:
     """Write the line of a transaction that was open for as long as a slow operation runs."""
-    seconds = member.world.clock.monotonic() - transaction.began
-    if seconds * 1000 < member.slow_ms:
+    seconds = clock.monotonic() - transaction.began
+    if seconds * 1000 < slow_ms:
         return
     active = int(transaction.active_seconds * 1_000_000)
-    member.log.bind(component="TXN").info(
+    log.info(
         51802,
         "transaction",
         parameters={
@@ -75,9 +75,9 @@ def log_slow(member: Member, transaction: SessionTransaction) -> None:
     )
 
 
-def idle_row(member: Member, transaction: SessionTransaction) -> Document:
+def idle_row(host: str, clock: Clock, transaction: SessionTransaction) -> Document:
     """Return the row of an open transaction of which no command is running."""
-    row: Document = {"type": "idleSession", "host": member.host, "desc": "inactive transaction"}
+    row: Document = {"type": "idleSession", "host": host, "desc": "inactive transaction"}
     connection = transaction.connection
     if connection is not None:
         row |= {"client": connection.peer_name, "connectionId": connection.id}
@@ -87,7 +87,7 @@ def idle_row(member: Member, transaction: SessionTransaction) -> Document:
     lsid = transaction.lsid
     return row | {
         "lsid": {**lsid.document, "uid": Binary(lsid.uid)},
-        **fields(member, transaction),
+        **fields(clock, transaction),
         "waitingForLock": False,
         "active": False,
         "locks": {},

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from base64 import b64encode
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
@@ -18,62 +19,21 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
+from psdb_server.parameters import Parameters
+from psdb_server.sessions.cursors import Cursors
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.metrics import TransactionMetrics
+from psdb_shardsvr.transactions.session_transaction import SessionTransaction
+from psdb_shardsvr.transactions.snapshot_reads import History
 from psdb_store.transactions.prepared import OUTCOME, Prepared
-from psdb_store.transactions.transaction import Transaction
+from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_shardsvr.coordination.coordinator import Coordinator
-    from psdb_shardsvr.member import Member
-    from psdb_wire.connection import Connection
 
 LIFETIME: Final = "transactionLifetimeLimitSeconds"
-
-
-class SessionTransaction:
-    """One transaction of one session.
-
-    Attributes:
-        lsid, number: Whose, and its `txnNumber`.
-        work: What it does to the store.
-        read_concern: That of its first command.
-        connection: The one that was used last, None when it has ended.
-        began: When it began, in monotonic seconds.
-        active_seconds: For how long its commands have run.
-        lifetime_seconds: How long it may last.
-        running: A command of it is being run.
-        timer: Ends it when it has lasted too long.
-
-    """
-
-    def __init__(
-        self,
-        work: Transaction,
-        session: tuple[SessionId, int],
-        read_concern: Document,
-        began: float,
-    ) -> None:
-        self.lsid, self.number = session
-        self.work = work
-        self.read_concern = read_concern
-        self.connection: Connection | None = None
-        self.began = began
-        self.active_seconds = 0.0
-        self.lifetime_seconds = 0
-        self.running = False
-        self.timer: asyncio.TimerHandle | None = None
-
-    @property
-    def is_open(self) -> bool:
-        """Whether it goes on."""
-        return self.work.is_open
-
-    @property
-    def is_committed(self) -> bool:
-        """Whether it has ended well."""
-        prepared = self.work.prepared
-        return self.work.is_committed or (prepared is not None and prepared.is_committed)
 
 
 class Transactions:
@@ -86,8 +46,24 @@ class Transactions:
 
     """
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(
+        self,
+        world: World,
+        parameters: Parameters,
+        storage: Storage,
+        history: History,
+        cursors: Cursors,
+        tasks: BackgroundTasks,
+        slow_ms: Callable[[], int],
+    ) -> None:
+        self._world = world
+        self._parameters = parameters
+        self._storage = storage
+        self._history = history
+        self._cursors = cursors
+        self._tasks = tasks
+        self._slow_ms = slow_ms
+        self._log = world.log.bind(component="TXN")
         self.latest: dict[SessionId, SessionTransaction] = {}
         self.committing: dict[tuple[SessionId, int], Coordinator] = {}
         self.metrics = TransactionMetrics()
@@ -145,18 +121,17 @@ class Transactions:
 
     def begin(self, lsid: SessionId, number: int, read_concern: Document) -> SessionTransaction:
         """Begin a session's next transaction."""
-        member = self._member
         earlier = self.latest.get(lsid)
         if earlier is not None:
             earlier.work.end()
-        now = member.world.clock.monotonic()
+        now = self._world.clock.monotonic()
         time = read_concern.get("atClusterTime")
         if time is not None:
-            member.history.note_read()
-        work = member.engine.transactions.begin(time)
+            self._history.note_read()
+        work = self._storage.engine.transactions.begin(time)
         begun = SessionTransaction(work, (lsid, number), read_concern, now)
         begun.work.on_end = lambda: self._ended(begun)
-        begun.lifetime_seconds = member.parameters[LIFETIME]
+        begun.lifetime_seconds = self._parameters[LIFETIME]
         begun.timer = asyncio.get_running_loop().call_later(
             begun.lifetime_seconds, self._expire, begun
         )
@@ -195,7 +170,7 @@ class Transactions:
             )
 
     def _check_prepared(self, lsid: SessionId, number: int) -> None:
-        if self._member.engine.state.prepared.get(lsid, number) is not None:
+        if self._storage.engine.state.prepared.get(lsid, number) is not None:
             raise MongoError(
                 Code.PREPARED_TRANSACTION_IN_PROGRESS,
                 f"Transaction with {{ txnNumber: {number} }} is prepared: its coordinator decides "
@@ -204,14 +179,14 @@ class Transactions:
 
     def active(self, lsid: SessionId) -> int:
         """Return the highest number that a session has used here."""
-        known, record = self.latest.get(lsid), self._member.engine.sessions.get(lsid)
+        known, record = self.latest.get(lsid), self._storage.engine.sessions.get(lsid)
         return max(
             -1 if known is None else known.number, -1 if record is None else record.txn_number
         )
 
     def was_committed(self, lsid: SessionId, number: int) -> bool:
         """Tell whether the session's record says that a transaction was committed."""
-        record = self._member.engine.sessions.get(lsid)
+        record = self._storage.engine.sessions.get(lsid)
         return (
             record is not None
             and record.txn_number == number
@@ -246,7 +221,7 @@ class Transactions:
         if (
             (known is not None and number == known.number)
             or self.was_committed(lsid, number)
-            or self._member.engine.state.prepared.get(lsid, number) is not None  # a predecessor's
+            or self._storage.engine.state.prepared.get(lsid, number) is not None  # a predecessor's
         ):
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
@@ -263,14 +238,14 @@ class Transactions:
             self._count(transaction)
         else:
             self.metrics.prepared += 1
-            self._member.tasks.keep(self._decided(transaction, transaction.work.prepared))
+            self._tasks.keep(self._decided(transaction, transaction.work.prepared))
         if transaction.timer is not None:
             transaction.timer.cancel()
         transaction.timer = transaction.connection = None
-        cursors = self._member.cursors
+        cursors = self._cursors
         for cursor in list(cursors.open.values()):
             if cursor.txn_number == transaction.number and cursor.lsid == transaction.lsid:
-                self._member.tasks.keep(cursors.kill(cursor.id))
+                self._tasks.keep(cursors.kill(cursor.id))
 
     async def _decided(self, transaction: SessionTransaction, prepared: Prepared) -> None:
         """Count one that was prepared when its decision has taken effect."""
@@ -279,14 +254,14 @@ class Transactions:
 
     def _count(self, transaction: SessionTransaction) -> None:
         """Count one that has ended; log it when it took long."""
-        describing.log_slow(self._member, transaction)
+        describing.log_slow(self._log, self._world.clock, self._slow_ms(), transaction)
         self.metrics.ended(
             committed=transaction.is_committed, prepared=transaction.work.prepared is not None
         )
 
     def _expire(self, transaction: SessionTransaction) -> None:
         """End a transaction that has lasted for too long; its command fails at the next step."""
-        self._member.log.bind(component="TXN").info(
+        self._log.info(
             20707,
             "Aborting transaction because it has been running for longer than "
             "'transactionLifetimeLimitSeconds'",

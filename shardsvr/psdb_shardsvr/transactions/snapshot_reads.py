@@ -16,12 +16,16 @@ from psdb_server.dispatch.command import RawReply, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import cursor_elements
+from psdb_server.parameters import Parameters
+from psdb_shardsvr.core.role import ReplicationRole
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.waiting import decided
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.snapshot import Snapshot
+from psdb_world.ports import Clock
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
     from psdb_store.engine import Engine
 
 WINDOW: Final = "minSnapshotHistoryWindowInSeconds"
@@ -86,46 +90,59 @@ def first_reply(op: Operation, cursor_id: int, batch: list[bytes]) -> RawReply:
 class History:
     """Sees that old versions are kept while somebody reads them."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, storage: Storage, parameters: Parameters, clock: Clock) -> None:
+        self._storage = storage
+        self._parameters = parameters
+        self._clock = clock
         self._used: float | None = None
 
     @property
     def milliseconds(self) -> int:
         """How long they are kept when they are."""
-        seconds: int = self._member.parameters[WINDOW]
+        seconds: int = self._parameters[WINDOW]
         return seconds * 1000
 
     def note_read(self) -> None:
         """Keep them from now on."""
-        self._used = self._member.world.clock.monotonic()
-        versions = self._member.engine.versions
-        versions.held_ms = self._member.parameters["transactionLifetimeLimitSeconds"] * 1000
+        self._used = self._clock.monotonic()
+        versions = self._storage.engine.versions
+        versions.held_ms = self._parameters["transactionLifetimeLimitSeconds"] * 1000
         if versions.history_ms != self.milliseconds:
-            self._member.engine.keep_history(self.milliseconds)
+            self._storage.engine.keep_history(self.milliseconds)
 
     def tidy(self) -> None:
         """Keep none when nobody has read any for as long as they are kept."""
-        now = self._member.world.clock.monotonic()
+        now = self._clock.monotonic()
         if self._used is not None and (now - self._used) * 1000 > self.milliseconds:
             self._used = None
-            self._member.engine.keep_history(self._member.storage.options.history_ms)
+            self._storage.engine.keep_history(self._storage.options.history_ms)
 
 
-async def at_one_moment(member: Member, request: Request, run: Run) -> Reply:
-    """Run a command that reads at a moment."""
-    if member.replica_set is None and member.identity.shard_name is None:
-        raise MongoError(
-            Code.NOT_A_REPLICA_SET,
-            "node needs to be a replica set member to use readConcern: snapshot",
-        )
-    asked = request.generic.read_concern.get("atClusterTime")
-    member.history.note_read()
-    read = PastRead(member.engine, asked or member.engine.versions.committed_time)
-    request.op.snapshot = read
-    try:
-        await decided(member, request, read.view.at)
-        reply: Reply = await run(request)
-    finally:
-        read.let_go()
-    return reply
+class SnapshotReads:
+    """Runs reads with `readConcern: snapshot` outside transactions."""
+
+    def __init__(
+        self, storage: Storage, history: History, role: ReplicationRole, identity: ShardIdentity
+    ) -> None:
+        self._storage = storage
+        self._history = history
+        self._role = role
+        self._identity = identity
+
+    async def run(self, request: Request, run: Run) -> Reply:
+        """Run a command that reads at a moment."""
+        if not self._role.is_replicated and self._identity.shard_name is None:
+            raise MongoError(
+                Code.NOT_A_REPLICA_SET,
+                "node needs to be a replica set member to use readConcern: snapshot",
+            )
+        asked = request.generic.read_concern.get("atClusterTime")
+        self._history.note_read()
+        read = PastRead(self._storage.engine, asked or self._storage.engine.versions.committed_time)
+        request.op.snapshot = read
+        try:
+            await decided(self._storage.engine, request, read.view.at)
+            reply: Reply = await run(request)
+        finally:
+            read.let_go()
+        return reply

@@ -80,7 +80,9 @@ class TwoPhaseCommit(Coordinator):
         member = self.member
 
         async def own_part(row: Document) -> T:
-            is_free = not member.fsync_lock.locks and self._session[0] not in member.steps.turns
+            is_free = (
+                not member.fsync_lock.locks and self._session[0] not in member.session_checkout
+            )
             answer = here() if is_free else None
             return await ask(row) if answer is None else answer
 

@@ -7,17 +7,15 @@ coordinator decides without asking those who wait.
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from psdb_base.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_store.engine import Engine
 from psdb_store.transactions.write_intents import IntentConflictError
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
 
 _FOREIGN: Final = frozenset(
     {"$facet", "$graphLookup", "$lookup", "$rankFusion", "$scoreFusion", "$unionWith"}
@@ -30,27 +28,27 @@ async def ended(op: Operation, claimed: IntentConflictError) -> None:
     await _wait(op, claimed.holder.ended)
 
 
-async def decided(member: Member, request: Request, at: int) -> None:
+async def decided(engine: Engine, request: Request, at: int) -> None:
     """Wait until nothing is undecided that a read at a time may have to show.
 
     What is prepared at or before that time may be committed there, and other shards may show it.
     """
-    prepared = member.engine.state.prepared
+    prepared = engine.state.prepared
     if not len(prepared):
         return
-    name = _concerned(member, request)
+    name = _concerned(engine, request)
     while (one := prepared.undecided(name, at)) is not None:
         await _wait(request.op, one.ended)
 
 
 async def take_turn(
-    member: Member, turns: SessionCheckout, request: Request, lsid: SessionId
+    engine: Engine, turns: SessionCheckout, request: Request, lsid: SessionId
 ) -> None:
     """Wait for a session's turn; what comes after a prepared transaction waits for that before.
 
     Not while it has the turn, which the decision needs.
     """
-    prepared, number = member.engine.state.prepared, request.generic.txn_number
+    prepared, number = engine.state.prepared, request.generic.txn_number
     while True:
         with waiting():
             await turns.take(lsid)
@@ -73,7 +71,7 @@ async def _wait(op: Operation, latch: Awaitable[None]) -> None:
         op.waiting = False
 
 
-def _concerned(member: Member, request: Request) -> str | None:
+def _concerned(engine: Engine, request: Request) -> str | None:
     """Return the collection that a command reads, None where there may be others."""
     target: Any = request.target
     if type(target) is not str:
@@ -81,7 +79,7 @@ def _concerned(member: Member, request: Request) -> str | None:
     pipeline = request.args.get("pipeline") or ()
     if any(type(stage) is dict and not _FOREIGN.isdisjoint(stage) for stage in pipeline):
         return None
-    collection = member.engine.collection(request.db, target)
+    collection = engine.collection(request.db, target)
     if collection is not None and collection.is_view:
         return None
     return f"{request.db}.{target}"

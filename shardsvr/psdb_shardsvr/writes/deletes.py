@@ -4,81 +4,14 @@ from __future__ import annotations
 
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.catalog.access import CollectionAccess
+from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.selections import (
-    Selection,
-    first_match,
-    latest_matches,
-    matching,
-    still_matching,
-    writable,
-)
+from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.write_intents import IntentConflictError
-
-
-async def delete_statement(
-    request: Request[Member],
-    name: str,
-    selection: Selection,
-    *,
-    multi: bool,
-    writer: Writer,
-    index: int,
-    keep_image: bool = False,
-) -> tuple[int, Document | None]:
-    """Run one delete statement.
-
-    Returns:
-        How many documents were deleted, and the first of them with `keep_image`.
-
-    """
-    member = request.node
-    collection = await writable(request, name)
-    if collection is None:
-        return 0, None
-    if multi:
-        selection.scope.check()
-        count: int = await member.sharding.sections.multi_write(
-            collection.ns, lambda: _delete_many(request, collection, selection, writer)
-        )
-        return count, None
-    return await _delete_first(request, name, selection, writer, index, keep_image=keep_image)
-
-
-async def _delete_first(
-    request: Request[Member],
-    name: str,
-    selection: Selection,
-    writer: Writer,
-    index: int,
-    *,
-    keep_image: bool,
-) -> tuple[int, Document | None]:
-    """Delete the first that matches, when no transaction has claimed it any more."""
-    while True:
-        collection = await writable(request, name)
-        if collection is None:
-            return 0, None
-        record = await first_match(request, collection, selection)
-        selection.scope.check()
-        if record is None:
-            return 0, None
-        image = record.document() if keep_image else None
-        try:
-            with writer.unit() as unit:
-                unit.delete(collection, record)
-                if writer.retryable:
-                    result: Document = {"n": 1, "before": image} if keep_image else {"n": 1}
-                    writer.record(unit, index, result)
-                writer.commit(unit)
-        except IntentConflictError as claimed:
-            await ended(request.op, claimed)
-        else:
-            return 1, image
 
 
 def _delete_some(
@@ -98,27 +31,100 @@ def _delete_some(
     return done, claimed
 
 
-async def _delete_many(
-    request: Request[Member], collection: Collection, selection: Selection, writer: Writer
-) -> int:
-    """Delete all that match, in units."""
-    member = request.node
-    execution = matching(member.collections.state_of(request.op, collection), selection, limit=None)
-    request.op.ran(execution)
-    deleted = 0
-    while True:
-        batch = await latest_matches(request, collection, selection, execution)
-        while batch:
-            done, claimed = _delete_some(collection, batch, writer)
-            deleted += done
-            if claimed is None:
-                break
-            await ended(request.op, claimed)
-            if await writable(request, collection.name) is not collection:
+class DeleteExecutor:
+    """Executes delete statements."""
+
+    def __init__(
+        self, collections: CollectionAccess, selector: DocumentSelector, sections: CriticalSections
+    ) -> None:
+        self._collections = collections
+        self._selector = selector
+        self._sections = sections
+
+    async def execute(
+        self,
+        request: Request,
+        name: str,
+        selection: Selection,
+        *,
+        multi: bool,
+        writer: Writer,
+        index: int,
+        keep_image: bool = False,
+    ) -> tuple[int, Document | None]:
+        """Run one delete statement.
+
+        Returns:
+            How many documents were deleted, and the first of them with `keep_image`.
+
+        """
+        collection = await self._selector.writable(request, name)
+        if collection is None:
+            return 0, None
+        if multi:
+            selection.scope.check()
+            count: int = await self._sections.multi_write(
+                collection.ns, lambda: self._delete_many(request, collection, selection, writer)
+            )
+            return count, None
+        return await self._delete_first(
+            request, name, selection, writer, index, keep_image=keep_image
+        )
+
+    async def _delete_first(
+        self,
+        request: Request,
+        name: str,
+        selection: Selection,
+        writer: Writer,
+        index: int,
+        *,
+        keep_image: bool,
+    ) -> tuple[int, Document | None]:
+        """Delete the first that matches, when no transaction has claimed it any more."""
+        while True:
+            collection = await self._selector.writable(request, name)
+            if collection is None:
+                return 0, None
+            record = await self._selector.first_match(request, collection, selection)
+            selection.scope.check()
+            if record is None:
+                return 0, None
+            image = record.document() if keep_image else None
+            try:
+                with writer.unit() as unit:
+                    unit.delete(collection, record)
+                    if writer.retryable:
+                        result: Document = {"n": 1, "before": image} if keep_image else {"n": 1}
+                        writer.record(unit, index, result)
+                    writer.commit(unit)
+            except IntentConflictError as claimed:
+                await ended(request.op, claimed)
+            else:
+                return 1, image
+
+    async def _delete_many(
+        self, request: Request, collection: Collection, selection: Selection, writer: Writer
+    ) -> int:
+        """Delete all that match, in units."""
+        execution = matching(
+            self._collections.state_of(request.op, collection), selection, limit=None
+        )
+        request.op.ran(execution)
+        deleted = 0
+        while True:
+            batch = await self._selector.latest_matches(request, collection, selection, execution)
+            while batch:
+                done, claimed = _delete_some(collection, batch, writer)
+                deleted += done
+                if claimed is None:
+                    break
+                await ended(request.op, claimed)
+                if await self._selector.writable(request, collection.name) is not collection:
+                    return deleted
+                batch = still_matching(collection, execution, batch[done:])
+            if execution.done:
                 return deleted
-            batch = still_matching(collection, execution, batch[done:])
-        if execution.done:
-            return deleted
-        await request.op.checkpoint(units.DOCUMENTS_MAX)
-        if await writable(request, collection.name) is not collection:
-            return deleted
+            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            if await self._selector.writable(request, collection.name) is not collection:
+                return deleted

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.int64 import Int64
 from bson.objectid import ObjectId
@@ -16,9 +16,8 @@ from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.values import UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
 from psdb_server.arguments.empty_timestamps import filled
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import Random
 
 _INT32 = struct.Struct("<i")
 _ID_ELEMENT: Final = b"\x07_id\x00"
@@ -67,39 +66,6 @@ def _dollar_name(value: Any) -> str | None:
     return None
 
 
-def prepare_insert(member: Member, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
-    """Check a document to be inserted and give it its `_id` in front.
-
-    Args:
-        member: Gives `_id` and time.
-        raw: The document.
-        fills: Empty timestamps stand for now.
-
-    Returns:
-        The bytes to store and the decoded document.
-
-    Raises:
-        MongoError: 2, 15, 22, 52, 53 for a document that may not be stored.
-
-    """
-    if len(raw) > DOCUMENT_BYTES_MAX:
-        raise too_large(len(raw), "object to insert too large")
-    document = bson_codec.decode(raw)
-    bson_codec.check_depth(raw, NESTING_STORED_MAX)
-    first = next(iter(document), None)
-    if first != "_id":
-        raw = _with_id_first(member, raw, document)
-        document = bson_codec.decode(raw)
-    check_id(document["_id"])
-    if fills and b"\x11" in raw:
-        whole = filled(document, member.clock)
-        if whole is not document:
-            raw, document = bson_codec.encode(whole), whole
-    if len(raw) > DOCUMENT_BYTES_MAX:
-        raise too_large(len(raw), "object to insert too large")
-    return raw, document
-
-
 def as_it_is(raw: bytes) -> tuple[Document, bytes] | None:
     """Return a small document and its JSON, if `prepare_insert` would leave it alone."""
     if raw[4:9] not in _PLAIN_IDS:
@@ -133,20 +99,6 @@ def too_large(size: int, what: str) -> MongoError:
     )
 
 
-def _with_id_first(member: Member, raw: bytes, document: Document) -> bytes:
-    """Move `_id` to the front, or make one; every other byte stays as it is."""
-    if "_id" not in document:
-        elements = _ID_ELEMENT + member.world.random.object_id().binary + raw[4:-1]
-    else:
-        elements = b""
-        for name, _kind, value_start, end in bson_codec.iterate(raw):
-            if name == "_id":
-                start = value_start - len(_ID_ELEMENT)
-                elements = raw[start:end] + raw[4:start] + raw[end:-1]
-                break
-    return _INT32.pack(len(elements) + 5) + elements + b"\x00"
-
-
 def prepare_update(document: Document, old: Document | None = None) -> tuple[bytes, Document]:
     """Encode an updated document, checking what storage asks of it.
 
@@ -169,3 +121,56 @@ def prepare_update(document: Document, old: Document | None = None) -> tuple[byt
             return raw, document
     bson_codec.check_depth(raw, NESTING_STORED_MAX)
     return raw, bson_codec.decode(raw)
+
+
+class DocumentPreparer:
+    """Completes new documents with generated `_id` values and server timestamps."""
+
+    def __init__(self, clock: HybridClock, random: Random) -> None:
+        self._clock = clock
+        self._random = random
+
+    def prepare_insert(self, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
+        """Check a document to be inserted and give it its `_id` in front.
+
+        Args:
+            member: Gives `_id` and time.
+            raw: The document.
+            fills: Empty timestamps stand for now.
+
+        Returns:
+            The bytes to store and the decoded document.
+
+        Raises:
+            MongoError: 2, 15, 22, 52, 53 for a document that may not be stored.
+
+        """
+        if len(raw) > DOCUMENT_BYTES_MAX:
+            raise too_large(len(raw), "object to insert too large")
+        document = bson_codec.decode(raw)
+        bson_codec.check_depth(raw, NESTING_STORED_MAX)
+        first = next(iter(document), None)
+        if first != "_id":
+            raw = self._with_id_first(raw, document)
+            document = bson_codec.decode(raw)
+        check_id(document["_id"])
+        if fills and b"\x11" in raw:
+            whole = filled(document, self._clock)
+            if whole is not document:
+                raw, document = bson_codec.encode(whole), whole
+        if len(raw) > DOCUMENT_BYTES_MAX:
+            raise too_large(len(raw), "object to insert too large")
+        return raw, document
+
+    def _with_id_first(self, raw: bytes, document: Document) -> bytes:
+        """Move `_id` to the front, or make one; every other byte stays as it is."""
+        if "_id" not in document:
+            elements = _ID_ELEMENT + self._random.object_id().binary + raw[4:-1]
+        else:
+            elements = b""
+            for name, _kind, value_start, end in bson_codec.iterate(raw):
+                if name == "_id":
+                    start = value_start - len(_ID_ELEMENT)
+                    elements = raw[start:end] + raw[4:start] + raw[end:-1]
+                    break
+        return _INT32.pack(len(elements) + 5) + elements + b"\x00"

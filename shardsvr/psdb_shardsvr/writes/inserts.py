@@ -13,11 +13,16 @@ from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
+from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.concurrency.write_timeout import waiting
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, units
+from psdb_shardsvr.writes.documents import DocumentPreparer
+from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
@@ -48,7 +53,8 @@ class InsertRun:
 
     def __init__(
         self,
-        request: Request[Member],
+        executor: InsertExecutor,
+        request: Request,
         name: str,
         writer: Writer,
         *,
@@ -57,7 +63,7 @@ class InsertRun:
         first: int = 0,
     ) -> None:
         self.request = request
-        self.member = request.node
+        self._executor = executor
         self.name = name
         self.writer = writer
         self.ordered = ordered
@@ -72,18 +78,15 @@ class InsertRun:
 
     async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
         """Insert all of `raws`; `decoded` is what `bson_codec.decode_at_once` made of them."""
-        member, request, self._decoded = self.member, self.request, decoded
+        executor, request, self._decoded = self._executor, self.request, decoded
+        uuid = request.args.get("collectionUUID")
         while self.done < len(raws):
             with waiting():
-                await member.engine.room()
+                await executor.storage.engine.room()
             try:
-                request.node.collections.check_uuid(
-                    request.op, request.db, self.name, request.args.get("collectionUUID")
-                )
-                collection = await member.collections.for_write(request.op, request.db, self.name)
-                request.node.collections.check_uuid(
-                    request.op, request.db, self.name, request.args.get("collectionUUID")
-                )
+                executor.collections.check_uuid(request.op, request.db, self.name, uuid)
+                collection = await executor.collections.for_write(request.op, request.db, self.name)
+                executor.collections.check_uuid(request.op, request.db, self.name, uuid)
             except MongoError as error:
                 if error.code not in _OF_EACH:
                     raise
@@ -105,13 +108,15 @@ class InsertRun:
 
     def _unit(self, collection: Collection, raws: list[bytes], position: int) -> tuple[int, bool]:
         """Insert one unit's worth; return the next position and whether to stop."""
-        member, writer = self.member, self.writer
+        executor, writer = self._executor, self.writer
         env = (
-            member.contexts.env() if self.validate and collection.options.get("validator") else None
+            executor.contexts.env()
+            if self.validate and collection.options.get("validator")
+            else None
         )
         stop, size = False, 0
         end = min(position + units.DOCUMENTS_MAX, len(raws))
-        scope = member.sharding.versions.scope(self.request, self.name)
+        scope = executor.versions.scope(self.request, self.name)
         scope.check()
         owned = scope.ownership
         with writer.unit() as unit:
@@ -124,11 +129,11 @@ class InsertRun:
                     if writer.retryable and writer.result(self.first + position) is not None:
                         self.count += 1
                     else:
-                        raw, document = documents.prepare_insert(member, raw, fills=self.fills)
+                        raw, document = executor.preparer.prepare_insert(raw, fills=self.fills)
                         if owned is not None and not owned.owns(document):
                             raise not_owned(owned.ns)
                         if env is not None:
-                            member.validators.check(collection, document, env)
+                            executor.validators.check(collection, document, env)
                         if collection.is_timeseries:
                             timeseries.check_measurement(collection, document)
                         unit.insert(collection, raw, document)
@@ -176,3 +181,37 @@ def not_owned(ns: str) -> MongoError:
     return MongoError(
         Code.STALE_CONFIG, f"a document of {ns} was sent to a shard that does not own it"
     )
+
+
+class InsertExecutor:
+    """Executes inserts; each batch of documents is an `InsertRun`."""
+
+    def __init__(
+        self,
+        storage: Storage,
+        collections: CollectionAccess,
+        contexts: QueryContexts,
+        versions: ShardVersionCheck,
+        validators: Validators,
+        preparer: DocumentPreparer,
+    ) -> None:
+        self.storage = storage
+        self.collections = collections
+        self.contexts = contexts
+        self.versions = versions
+        self.validators = validators
+        self.preparer = preparer
+
+    def begin(
+        self,
+        request: Request,
+        name: str,
+        writer: Writer,
+        *,
+        ordered: bool,
+        validate: bool,
+        first: int = 0,
+    ) -> InsertRun:
+        return InsertRun(
+            self, request, name, writer, ordered=ordered, validate=validate, first=first
+        )

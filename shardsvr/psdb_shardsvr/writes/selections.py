@@ -16,10 +16,12 @@ from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
 from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query, split_natural
 from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.states import State
@@ -48,65 +50,6 @@ class Selection:
         return self._filter
 
 
-def compile_selection(
-    request: Request[Member],
-    name: str,
-    spec: Document,
-    *,
-    collation: Document | None = None,
-    hint: Any = None,
-    sort: Document | None = None,
-    let: Document | None = None,
-    variables: tuple[str, ...] = (),
-    multi: bool = False,
-) -> Selection:
-    """Compile the query part of a write statement.
-
-    Args:
-        request: The command.
-        name: Collection name.
-        spec: The filter.
-        collation: Collation document; None for the collection's own.
-        hint: Index name or key pattern or None.
-        sort: Sort document or None.
-        let: The command's `let`.
-        variables: Names of further variables the update's expressions see.
-        multi: All matching documents are meant.
-
-    """
-    member = request.node
-    if collation is None:
-        collection = member.collections.get(request.op, request.db, name)
-        collation = None if collection is None else collection.options.get("collation")
-    context = member.contexts.context(
-        collation, let, api_strict=request.generic.api_strict, scripts=True
-    )
-    if variables:
-        context = context.binding(*variables)
-    env = member.contexts.env(let, request.op)
-    sort, hint = split_natural(sort, hint)
-    sorter = None
-    if sort:
-        from psdb_query.sorting import compile_sort
-
-        sorter = compile_sort(sort, context)
-    scope = member.sharding.versions.scope(request, name)
-    scope.check()
-    selection = Selection(spec, context, env, scope, collation, hint, sorter, multi)
-    if len(spec) != 1 or type(spec.get("_id", MISSING)) in _TO_BE_CHECKED:
-        _ = selection.filter  # what is wrong with it is told before anything is done
-    return selection
-
-
-async def writable(request: Request[Member], name: str) -> Collection | None:
-    """Return a collection when it may be written to, None when there is none of the name."""
-    check_writable_name(request.db, name)
-    collection = await request.node.collections.ready(request.op, request.db, name)
-    if collection is not None and collection.is_view:
-        raise not_on_view(collection)
-    return collection
-
-
 def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
     """Open an execution over the documents a statement selects."""
     plan = plan_query(
@@ -121,24 +64,6 @@ def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExe
         )
     )
     return plan.open()
-
-
-async def latest_matches(
-    request: Request[Member], collection: Collection, selection: Selection, execution: AnyExecution
-) -> list[Record]:
-    """Return the next records of an execution as they are now, those that still match."""
-    found: list[Record] = []
-    records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
-    member = request.node
-    if selection.filter.is_scripted and not still_writable(request, collection):
-        if await writable(request, collection.name) is not collection:
-            return []
-    state = member.collections.state_of(request.op, collection)
-    for record in records:
-        latest = state.get(record.rid)
-        if latest is record or (latest is not None and execution.matches(latest)):
-            found.append(latest)
-    return found
 
 
 def still_matching(
@@ -165,50 +90,6 @@ def point_record(state: State, selection: Selection) -> tuple[bool, Record | Non
     return True, state.by_id(order.key(value))
 
 
-async def first_match(
-    request: Request[Member], collection: Collection, selection: Selection
-) -> Record | None:
-    """Find the first document a statement selects.
-
-    There is no await between the look at the record and this coroutine's return, so the caller
-    may change the record at once. None also when the collection was dropped meanwhile.
-    """
-    member = request.node
-    state = member.collections.state_of(request.op, collection)
-    is_point, record = point_record(state, selection)
-    if is_point:
-        request.op.by_id = record is not None
-    if is_point and selection.scope.shows_all:
-        return record
-    while True:
-        execution = matching(state, selection, limit=1)
-        request.op.ran(execution)
-        while not execution.done:
-            for record in await next_records(execution, request.op, 1):
-                # A blocking sort may have held it over a yield: then look again.
-                if state.get(record.rid) is record and still_writable(request, collection):
-                    return record
-                if await writable(request, collection.name) is not collection:
-                    return None
-                return await first_match(request, collection, selection)
-            await request.op.checkpoint(units.DOCUMENTS_MAX)
-            if not still_writable(request, collection):
-                break
-        else:
-            return None
-        current = await writable(request, collection.name)
-        if current is not collection:
-            return None
-
-
-def still_writable(request: Request[Member], collection: Collection) -> bool:
-    """Tell whether a collection that was looked up may be written to without a further look."""
-    return (
-        collection.busy is None
-        and request.node.collections.get(request.op, request.db, collection.name) is collection
-    )
-
-
 NOT_POINTS: Final = (dict, list, type(None), Regex, RawRegex)
 """Types of values that `{_id: value}` does not look up as they are."""
 _TO_BE_CHECKED: Final = (*NOT_POINTS, type(MISSING))
@@ -216,3 +97,132 @@ _TO_BE_CHECKED: Final = (*NOT_POINTS, type(MISSING))
 
 def _is_plain_point(collection: Collection) -> bool:
     return "collation" not in collection.options and not collection.is_timeseries
+
+
+class DocumentSelector:
+    """Finds the documents that an update or a delete applies to."""
+
+    def __init__(
+        self, collections: CollectionAccess, contexts: QueryContexts, versions: ShardVersionCheck
+    ) -> None:
+        self._collections = collections
+        self._contexts = contexts
+        self._versions = versions
+
+    def compile(
+        self,
+        request: Request,
+        name: str,
+        spec: Document,
+        *,
+        collation: Document | None = None,
+        hint: Any = None,
+        sort: Document | None = None,
+        let: Document | None = None,
+        variables: tuple[str, ...] = (),
+        multi: bool = False,
+    ) -> Selection:
+        """Compile the query part of a write statement.
+
+        Args:
+            request: The command.
+            name: Collection name.
+            spec: The filter.
+            collation: Collation document; None for the collection's own.
+            hint: Index name or key pattern or None.
+            sort: Sort document or None.
+            let: The command's `let`.
+            variables: Names of further variables the update's expressions see.
+            multi: All matching documents are meant.
+
+        """
+        if collation is None:
+            collection = self._collections.get(request.op, request.db, name)
+            collation = None if collection is None else collection.options.get("collation")
+        context = self._contexts.context(
+            collation, let, api_strict=request.generic.api_strict, scripts=True
+        )
+        if variables:
+            context = context.binding(*variables)
+        env = self._contexts.env(let, request.op)
+        sort, hint = split_natural(sort, hint)
+        sorter = None
+        if sort:
+            from psdb_query.sorting import compile_sort
+
+            sorter = compile_sort(sort, context)
+        scope = self._versions.scope(request, name)
+        scope.check()
+        selection = Selection(spec, context, env, scope, collation, hint, sorter, multi)
+        if len(spec) != 1 or type(spec.get("_id", MISSING)) in _TO_BE_CHECKED:
+            _ = selection.filter  # what is wrong with it is told before anything is done
+        return selection
+
+    async def writable(self, request: Request, name: str) -> Collection | None:
+        """Return a collection when it may be written to, None when there is none of the name."""
+        check_writable_name(request.db, name)
+        collection = await self._collections.ready(request.op, request.db, name)
+        if collection is not None and collection.is_view:
+            raise not_on_view(collection)
+        return collection
+
+    async def latest_matches(
+        self,
+        request: Request,
+        collection: Collection,
+        selection: Selection,
+        execution: AnyExecution,
+    ) -> list[Record]:
+        """Return the next records of an execution as they are now, those that still match."""
+        found: list[Record] = []
+        records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
+        if selection.filter.is_scripted and not self.still_writable(request, collection):
+            if await self.writable(request, collection.name) is not collection:
+                return []
+        state = self._collections.state_of(request.op, collection)
+        for record in records:
+            latest = state.get(record.rid)
+            if latest is record or (latest is not None and execution.matches(latest)):
+                found.append(latest)
+        return found
+
+    async def first_match(
+        self, request: Request, collection: Collection, selection: Selection
+    ) -> Record | None:
+        """Find the first document a statement selects.
+
+        There is no await between the look at the record and this coroutine's return, so the caller
+        may change the record at once. None also when the collection was dropped meanwhile.
+        """
+        state = self._collections.state_of(request.op, collection)
+        is_point, record = point_record(state, selection)
+        if is_point:
+            request.op.by_id = record is not None
+        if is_point and selection.scope.shows_all:
+            return record
+        while True:
+            execution = matching(state, selection, limit=1)
+            request.op.ran(execution)
+            while not execution.done:
+                for record in await next_records(execution, request.op, 1):
+                    # A blocking sort may have held it over a yield: then look again.
+                    if state.get(record.rid) is record and self.still_writable(request, collection):
+                        return record
+                    if await self.writable(request, collection.name) is not collection:
+                        return None
+                    return await self.first_match(request, collection, selection)
+                await request.op.checkpoint(units.DOCUMENTS_MAX)
+                if not self.still_writable(request, collection):
+                    break
+            else:
+                return None
+            current = await self.writable(request, collection.name)
+            if current is not collection:
+                return None
+
+    def still_writable(self, request: Request, collection: Collection) -> bool:
+        """Tell whether a collection that was looked up may be written to without a further look."""
+        return (
+            collection.busy is None
+            and self._collections.get(request.op, request.db, collection.name) is collection
+        )

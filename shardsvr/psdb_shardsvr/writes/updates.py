@@ -12,23 +12,18 @@ from psdb_query.context import CompileContext
 from psdb_query.updates import Update, check_id, compile_update
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog import timeseries
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.catalog.access import CollectionAccess
+from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, shard_key_change, units
-from psdb_shardsvr.writes.selections import (
-    Selection,
-    first_match,
-    latest_matches,
-    matching,
-    still_matching,
-    still_writable,
-    writable,
-)
+from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, worth_retrying
+from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_world.ports import Random
 
 
 @dataclass(slots=True)
@@ -72,122 +67,14 @@ def compile_update_statement(statement: Document, context: CompileContext) -> Up
     )
 
 
-async def update_statement(
-    request: Request[Member],
-    name: str,
-    selection: Selection,
-    update: Update,
-    *,
-    multi: bool,
-    upsert: bool,
-    writer: Writer,
-    index: int,
-    validate: bool = True,
-    keep_images: bool = False,
-) -> UpdateResult:
-    """Run one update statement.
-
-    Args:
-        request: The command.
-        name: Collection name.
-        selection: Which documents.
-        update: What to do to them.
-        multi: All that match, not the first.
-        upsert: Insert when none matches.
-        writer: What it writes through.
-        index: The statement's index.
-        validate: False with `bypassDocumentValidation`.
-        keep_images: Return the document before and after (findAndModify).
-
-    """
-    attempts = ATTEMPTS_MAX if upsert and not multi else 1
-    while True:
-        attempts -= 1
-        try:
-            return await _update_once(
-                request,
-                name,
-                selection,
-                update,
-                multi=multi,
-                upsert=upsert,
-                writer=writer,
-                index=index,
-                validate=validate,
-                keep_images=keep_images,
-            )
-        except IntentConflictError as claimed:
-            attempts += 1
-            await ended(request.op, claimed)
-        except MongoError as error:
-            if not attempts or not worth_retrying(
-                selection.filter.tree, selection.context.collation, error
-            ):
-                raise
-        await request.op.checkpoint(units.DOCUMENTS_MAX)
-
-
-async def _update_once(
-    request: Request[Member],
-    name: str,
-    selection: Selection,
-    update: Update,
-    *,
-    multi: bool,
-    upsert: bool,
-    writer: Writer,
-    index: int,
-    validate: bool,
-    keep_images: bool,
-) -> UpdateResult:
-    member, db, op = request.node, request.db, request.op
-    if upsert:
-        collection: Collection | None = await member.collections.for_write(op, db, name)
-    else:
-        collection = await writable(request, name)
-    result = UpdateResult()
-    if collection is not None and collection.is_timeseries:
-        timeseries.check_update(collection, selection.spec, update, multi=multi, upsert=upsert)
-    if collection is not None:
-        runner = _Updater(
-            member, collection, selection, update, result, writer, validate=validate, multi=multi
-        )
-        if multi:
-            selection.scope.check()
-            await member.sharding.sections.multi_write(collection.ns, lambda: runner.many(request))
-        else:
-            record = await runner.first(request)
-            selection.scope.check()
-            if record is not None:
-                runner.one(record, index, keep_images=keep_images)
-    if result.matched or not upsert:
-        return result
-    document = selection.scope.supplied
-    if document is None:
-        document = await Outcomes(update, selection.context, selection.env).upsert(
-            request.op, selection.spec, member.world.random.object_id
-        )
-    collection = await member.collections.for_write(op, db, name)
-    _upsert(
-        member,
-        collection,
-        selection,
-        document,
-        result,
-        writer,
-        index,
-        validate=validate,
-        keep_images=keep_images,
-    )
-    return result
-
-
 class _Updater:
     """Applies one compiled update to records."""
 
     def __init__(
         self,
-        member: Member,
+        collections: CollectionAccess,
+        selector: DocumentSelector,
+        validators: Validators,
         collection: Collection,
         selection: Selection,
         update: Update,
@@ -199,7 +86,9 @@ class _Updater:
     ) -> None:
         self.writer = writer
         self.multi = multi
-        self.member = member
+        self._collections = collections
+        self._selector = selector
+        self._validators = validators
         self.collection = collection
         self.selection = selection
         self.update = update
@@ -207,26 +96,23 @@ class _Updater:
         self.validate = validate and bool(collection.options.get("validator"))
         self.outcomes = Outcomes(update, selection.context, selection.env)
 
-    async def first(self, request: Request[Member]) -> Record | None:
+    async def first(self, request: Request) -> Record | None:
         """Find the first match, ready to be written; see `first_match`."""
         collection, outcomes = self.collection, self.outcomes
-        record = await first_match(request, collection, self.selection)
+        record = await self._selector.first_match(request, collection, self.selection)
         while record is not None and outcomes.lacks(record):
             await outcomes.prepare(request.op, [record])
             if not await self._is_there(request):
                 return None
-            if (
-                self.member.collections.state_of(request.op, collection).get(record.rid)
-                is not record
-            ):
-                record = await first_match(request, collection, self.selection)
+            if self._collections.state_of(request.op, collection).get(record.rid) is not record:
+                record = await self._selector.first_match(request, collection, self.selection)
         return record
 
-    async def _is_there(self, request: Request[Member]) -> bool:
+    async def _is_there(self, request: Request) -> bool:
         """Wait until the collection may be written; tell whether it is still the same."""
-        if still_writable(request, self.collection):
+        if self._selector.still_writable(request, self.collection):
             return True
-        current = await writable(request, self.collection.name)
+        current = await self._selector.writable(request, self.collection.name)
         return current is self.collection
 
     def one(self, record: Record, index: int, *, keep_images: bool) -> None:
@@ -240,14 +126,16 @@ class _Updater:
                 writer.record(unit, index, update_record(result, keep_images=keep_images))
             writer.commit(unit)
 
-    async def many(self, request: Request[Member]) -> None:
+    async def many(self, request: Request) -> None:
         """Update all that match, each once, in units."""
-        state = self.member.collections.state_of(request.op, self.collection)
+        state = self._collections.state_of(request.op, self.collection)
         execution = matching(state, self.selection, limit=None)
         request.op.ran(execution)
         seen: set[int] = set()
         while True:
-            found = await latest_matches(request, self.collection, self.selection, execution)
+            found = await self._selector.latest_matches(
+                request, self.collection, self.selection, execution
+            )
             batch = [record for record in found if record.rid not in seen]
             if not batch and execution.done:
                 return
@@ -261,12 +149,12 @@ class _Updater:
                         return
                     batch = still_matching(self.collection, execution, ready[done:] + batch)
             await request.op.checkpoint(units.DOCUMENTS_MAX)
-            current = await writable(request, self.collection.name)
+            current = await self._selector.writable(request, self.collection.name)
             if current is not self.collection:
                 return
 
     async def _prepared(
-        self, request: Request[Member], execution: Any, records: list[Record]
+        self, request: Request, execution: Any, records: list[Record]
     ) -> tuple[list[Record], list[Record]]:
         """Return the records that may be written at once, and those that changed meanwhile."""
         outcomes = self.outcomes
@@ -275,7 +163,7 @@ class _Updater:
         await outcomes.prepare(request.op, records)
         if not await self._is_there(request):
             return [], []
-        state = self.member.collections.state_of(request.op, self.collection)
+        state = self._collections.state_of(request.op, self.collection)
         ready, again = [], []
         for record in records:
             latest = state.get(record.rid)
@@ -321,7 +209,7 @@ class _Updater:
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )
         if self.validate:
-            self.member.validators.check(self.collection, new, selection.env, old)
+            self._validators.check(self.collection, new, selection.env, old)
         if leaves:
             unit.delete(self.collection, record)
             self.result.leaving = new
@@ -348,39 +236,6 @@ def position_finder(
     return lambda document: selection.filter.match_position(document, selection.env)
 
 
-def _upsert(
-    member: Member,
-    collection: Collection,
-    selection: Selection,
-    document: Document,
-    result: UpdateResult,
-    writer: Writer,
-    index: int,
-    *,
-    validate: bool,
-    keep_images: bool,
-) -> None:
-    """Insert the document an upsert makes."""
-    check_id(document["_id"])
-    raw, document = documents.prepare_update(document)
-    if validate and collection.options.get("validator"):
-        member.validators.check(collection, document, selection.env)
-    selection.scope.check()
-    owned = selection.scope.ownership
-    if owned is not None and not owned.owns(document):
-        raise MongoError(
-            Code.WOULD_CHANGE_OWNING_SHARD,
-            f"the document that an upsert on {owned.ns} makes belongs to another shard",
-        )
-    with writer.unit() as unit:
-        unit.insert(collection, raw, document, upsert=True)
-        result.upserted_id = document["_id"]
-        result.after = document
-        if writer.retryable:
-            writer.record(unit, index, update_record(result, keep_images=keep_images))
-        writer.commit(unit)
-
-
 def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
     """Return what the log keeps of an update statement's result."""
     record: Document = {"n": result.matched, "nModified": result.modified}
@@ -402,3 +257,171 @@ def update_from_record(record: Document) -> UpdateResult:
     result.before = record.get("before")
     result.after = record.get("after")
     return result
+
+
+class UpdateExecutor:
+    """Executes update statements, including upserts."""
+
+    def __init__(
+        self,
+        collections: CollectionAccess,
+        selector: DocumentSelector,
+        sections: CriticalSections,
+        validators: Validators,
+        random: Random,
+    ) -> None:
+        self._collections = collections
+        self._selector = selector
+        self._sections = sections
+        self._validators = validators
+        self._random = random
+
+    async def execute(
+        self,
+        request: Request,
+        name: str,
+        selection: Selection,
+        update: Update,
+        *,
+        multi: bool,
+        upsert: bool,
+        writer: Writer,
+        index: int,
+        validate: bool = True,
+        keep_images: bool = False,
+    ) -> UpdateResult:
+        """Run one update statement.
+
+        Args:
+            request: The command.
+            name: Collection name.
+            selection: Which documents.
+            update: What to do to them.
+            multi: All that match, not the first.
+            upsert: Insert when none matches.
+            writer: What it writes through.
+            index: The statement's index.
+            validate: False with `bypassDocumentValidation`.
+            keep_images: Return the document before and after (findAndModify).
+
+        """
+        attempts = ATTEMPTS_MAX if upsert and not multi else 1
+        while True:
+            attempts -= 1
+            try:
+                return await self._update_once(
+                    request,
+                    name,
+                    selection,
+                    update,
+                    multi=multi,
+                    upsert=upsert,
+                    writer=writer,
+                    index=index,
+                    validate=validate,
+                    keep_images=keep_images,
+                )
+            except IntentConflictError as claimed:
+                attempts += 1
+                await ended(request.op, claimed)
+            except MongoError as error:
+                if not attempts or not worth_retrying(
+                    selection.filter.tree, selection.context.collation, error
+                ):
+                    raise
+            await request.op.checkpoint(units.DOCUMENTS_MAX)
+
+    async def _update_once(
+        self,
+        request: Request,
+        name: str,
+        selection: Selection,
+        update: Update,
+        *,
+        multi: bool,
+        upsert: bool,
+        writer: Writer,
+        index: int,
+        validate: bool,
+        keep_images: bool,
+    ) -> UpdateResult:
+        db, op = request.db, request.op
+        if upsert:
+            collection: Collection | None = await self._collections.for_write(op, db, name)
+        else:
+            collection = await self._selector.writable(request, name)
+        result = UpdateResult()
+        if collection is not None and collection.is_timeseries:
+            timeseries.check_update(collection, selection.spec, update, multi=multi, upsert=upsert)
+        if collection is not None:
+            runner = _Updater(
+                self._collections,
+                self._selector,
+                self._validators,
+                collection,
+                selection,
+                update,
+                result,
+                writer,
+                validate=validate,
+                multi=multi,
+            )
+            if multi:
+                selection.scope.check()
+                await self._sections.multi_write(collection.ns, lambda: runner.many(request))
+            else:
+                record = await runner.first(request)
+                selection.scope.check()
+                if record is not None:
+                    runner.one(record, index, keep_images=keep_images)
+        if result.matched or not upsert:
+            return result
+        document = selection.scope.supplied
+        if document is None:
+            document = await Outcomes(update, selection.context, selection.env).upsert(
+                request.op, selection.spec, self._random.object_id
+            )
+        collection = await self._collections.for_write(op, db, name)
+        self._upsert(
+            collection,
+            selection,
+            document,
+            result,
+            writer,
+            index,
+            validate=validate,
+            keep_images=keep_images,
+        )
+        return result
+
+    def _upsert(
+        self,
+        collection: Collection,
+        selection: Selection,
+        document: Document,
+        result: UpdateResult,
+        writer: Writer,
+        index: int,
+        *,
+        validate: bool,
+        keep_images: bool,
+    ) -> None:
+        """Insert the document an upsert makes."""
+        check_id(document["_id"])
+        raw, document = documents.prepare_update(document)
+        if validate and collection.options.get("validator"):
+            self._validators.check(collection, document, selection.env)
+        selection.scope.check()
+        owned = selection.scope.ownership
+        if owned is not None and not owned.owns(document):
+            raise MongoError(
+                Code.WOULD_CHANGE_OWNING_SHARD,
+                f"the document that an upsert on {owned.ns} makes belongs to another shard",
+            )
+        with writer.unit() as unit:
+            unit.insert(collection, raw, document, upsert=True)
+            result.upserted_id = document["_id"]
+            result.after = document
+            if writer.retryable:
+                writer.record(unit, index, update_record(result, keep_images=keep_images))
+            writer.commit(unit)

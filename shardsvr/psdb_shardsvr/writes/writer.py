@@ -22,7 +22,8 @@ from bson.binary import Binary
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
 from psdb_store.transactions.transaction import Transaction
 
@@ -82,8 +83,9 @@ class RetryableWriter(Writer):
     __slots__ = ("_fresh", "_history", "_numbers", "_request", "_session", "_txn_number")
     retryable = True
 
-    def __init__(self, request: Request[Member], txn_number: int) -> None:
-        engine = request.node.engine
+    def __init__(
+        self, engine: Engine, transactions: Transactions, request: Request, txn_number: int
+    ) -> None:
         super().__init__(engine, request.command.name)
         session = request.generic.lsid
         assert session is not None, "a transaction number without a session was refused"
@@ -93,7 +95,7 @@ class RetryableWriter(Writer):
         self._request = request
         self._fresh = False
         self._history: dict[int, Document] = {}
-        request.node.transactions.enter_write(session, txn_number)
+        transactions.enter_write(session, txn_number)
         known = engine.sessions.get(session)
         if known is None:
             return
@@ -173,11 +175,18 @@ class TransactionWriter(Writer):
         return self.all_or_nothing
 
 
-def writer_of(request: Request[Member]) -> Writer:
-    """Return the writer of a command's statements; 225 for a number that the session has left."""
-    if request.op.snapshot is not None:
-        return TransactionWriter(request.op.snapshot)
-    txn_number = request.generic.txn_number
-    if txn_number is None or request.generic.lsid is None:
-        return Writer(request.node.engine, request.command.name)
-    return RetryableWriter(request, txn_number)
+class WriterFactory:
+    """Chooses the kind of `Writer` that a command needs."""
+
+    def __init__(self, storage: Storage, transactions: Transactions) -> None:
+        self._storage = storage
+        self._transactions = transactions
+
+    def for_request(self, request: Request) -> Writer:
+        """Return the writer of a command's statements; 225 for a number that the session has left."""
+        if request.op.snapshot is not None:
+            return TransactionWriter(request.op.snapshot)
+        txn_number = request.generic.txn_number
+        if txn_number is None or request.generic.lsid is None:
+            return Writer(self._storage.engine, request.command.name)
+        return RetryableWriter(self._storage.engine, self._transactions, request, txn_number)

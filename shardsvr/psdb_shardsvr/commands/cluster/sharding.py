@@ -28,8 +28,6 @@ from psdb_shardsvr.migration import (
 from psdb_shardsvr.migration.donor import MOVE_RANGE
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import Section
-from psdb_shardsvr.writes import selections
-from psdb_shardsvr.writes.writer import writer_of
 from psdb_store.records.collection import Collection
 
 
@@ -414,9 +412,9 @@ async def find_for_write(request: Request[Member]) -> Reply:
     routed = request.message.routed or request.generic.routed
     if routed is not None and routed.attempt is not None:
         request.node.sharding.attempts.begin(routed.attempt)
-    if writer_of(request).result(0) is not None:
+    if request.node.writers.for_request(request).result(0) is not None:
         return {"executed": True}
-    selection = selections.compile_selection(
+    selection = request.node.selector.compile(
         request,
         name,
         args["filter"],
@@ -430,7 +428,7 @@ async def find_for_write(request: Request[Member]) -> Reply:
         return {}
     if collection.is_view:
         raise not_on_view(collection)
-    record = await selections.first_match(request, collection, selection)
+    record = await request.node.selector.first_match(request, collection, selection)
     return {} if record is None else {"document": record.document()}
 
 

@@ -80,7 +80,7 @@ async def _write(request: Request[Member], run: Callable[[], Coroutine[Any, Any,
     replica_set = member.replica_set
     if replica_set is not None and not replica_set.is_primary:
         return await replicated_writes.on_the_primary(replica_set, request)
-    return await member.write_through(request, run)
+    return await member.write_layers.write_through(request, run)
 
 
 async def first_batch(

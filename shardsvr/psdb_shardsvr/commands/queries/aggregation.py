@@ -17,8 +17,10 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_the_views
+from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.pipelines.ports import Ports, encode_batches, run_over
+from psdb_shardsvr.pipelines.encoding import encode_batches
+from psdb_shardsvr.pipelines.ports import Ports, run_over
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.reads.metadata import check_distance, no_score, wanted_meta
 from psdb_store.records.collection import Collection
@@ -93,13 +95,8 @@ class Aggregation:
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
         scope = member.sharding.versions.scope(request, name) if name is not None else None
-        self.ports = Ports(
-            member,
-            request.op,
-            request.db,
-            name,
-            scope,
-            validates=not args.get("bypassDocumentValidation", False),
+        self.ports = ports_for(
+            request, name, scope, validates=not args.get("bypassDocumentValidation", False)
         )
 
     def run(self) -> AsyncIterator[Batch]:
@@ -111,7 +108,7 @@ class Aggregation:
             self.env,
             hint=self.args.get("hint"),
             allow_disk_use=self.args.get(
-                "allowDiskUse", self.ports.member.parameters["allowDiskUseByDefault"]
+                "allowDiskUse", self.ports.runner.parameters["allowDiskUseByDefault"]
             ),
         )
 

@@ -12,8 +12,8 @@ from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.collections import not_on_view
-from psdb_shardsvr.change_streams.stream import ChangeStreamSource, begin, resume_position
-from psdb_shardsvr.pipelines.ports import Ports
+from psdb_shardsvr.change_streams.stream import ChangeStreamSource, resume_position
+from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 
 if TYPE_CHECKING:
     from psdb_server.node import Node
@@ -40,12 +40,17 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
         args.get("collation"), args.get("let"), api_strict=request.generic.api_strict, scripts=True
     )
     pipeline = EventPipeline(args["pipeline"], context, request.db, name)
-    ports = Ports(member, op, request.db, name, None, validates=True)
+    ports = ports_for(request, name)
     try:
         is_part = bool(args.get("fromRouter"))
-        start = await begin(member, op, pipeline.wanted, is_part=is_part)
+        start = await member.change_streams.begin(op, pipeline.wanted, is_part=is_part)
         source = ChangeStreamSource(
-            member, pipeline, ports, member.contexts.env(args.get("let")), start, is_part=is_part
+            member.change_streams,
+            pipeline,
+            ports,
+            member.contexts.env(args.get("let")),
+            start,
+            is_part=is_part,
         )
         cursor = Cursor(0, op.ns, source, request.generic.lsid)
         batch = await cursor.batch(op, size) if size else []

@@ -57,7 +57,7 @@ async def get_more(request: Request[Member]) -> Reply:
         raise
     node.cursors.checkin(cursor)
     if (cursor.command.get("readConcern") or {}).get("level") == "linearizable":
-        await request.node.linearize()
+        await request.node.read_concern.linearize()
     request.op.returned = len(batch)
     request.op.origin = cursor.command
     if isinstance(cursor.source, ChangeStreamSource):

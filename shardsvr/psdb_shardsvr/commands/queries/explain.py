@@ -185,7 +185,7 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     """Explain a pipeline: the planner's part, then the stages as they run."""
     from psdb_query.stages.output import MergeStage
     from psdb_shardsvr.commands.queries.aggregation import Aggregation
-    from psdb_shardsvr.pipelines.ports import plan_source
+    from psdb_shardsvr.pipelines.source_planning import plan_source
 
     name = name_of(request) if type(request.target) is str else None
     aggregation = Aggregation(request, name, args["pipeline"], args)

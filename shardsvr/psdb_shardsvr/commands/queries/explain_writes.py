@@ -19,7 +19,7 @@ from psdb_shardsvr.commands.writes.delete import STATEMENT as DELETE_STATEMENT
 from psdb_shardsvr.commands.writes.update import STATEMENT as UPDATE_STATEMENT
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Execution, Plan, Query, next_records, plan_query
-from psdb_shardsvr.writes import selections, updates
+from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_store.records.collection import Collection
@@ -143,7 +143,7 @@ class DryRun:
 def _plan(
     request: Request[Member], collection: Collection, statement: Document, stage: str, limit: int
 ) -> WritePlan:
-    selection = selections.compile_selection(
+    selection = request.node.selector.compile(
         request,
         collection.name,
         statement["q"],

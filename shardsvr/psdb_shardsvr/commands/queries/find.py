@@ -20,6 +20,7 @@ from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
@@ -308,7 +309,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     ):
         from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
 
-        spilled = SpilledSort(request.node, plan.query)
+        spilled = SpilledSort(ports_for(request, plan.query.collection.name), plan.query)
     scripts = chosen.scripts
     return FindSource(
         execution,
@@ -338,7 +339,17 @@ def _projected(projection: Projection, env: Env, document: Document) -> Document
 def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
     """Open the source of a tailable cursor; on an empty collection it is at its end at once."""
     _context, env, chosen, _sorter, projection = compile_find(request, collection)
-    source = TailSource(request.node, request.op, collection, chosen, env, projection, request.args)
+    member = request.node
+    source = TailSource(
+        member.storage,
+        member.world.clock,
+        member.collections.state_of(request.op, collection),
+        collection,
+        chosen,
+        env,
+        projection,
+        request.args,
+    )
     source.exhausted = not source.state.count
     return source
 

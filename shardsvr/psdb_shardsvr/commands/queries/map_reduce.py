@@ -42,7 +42,7 @@ async def map_reduce(request: Request[Member]) -> Reply:
         await job.take_all(source.run())
         return {"results": [one async for batch in job.results() for one in batch]}
     member.write_admission.check_primary()
-    return await member.write_through(request, lambda: _write(source, job, output))
+    return await member.write_layers.write_through(request, lambda: _write(source, job, output))
 
 
 async def _write(source: Aggregation, job: Job, output: Output) -> Reply:

@@ -24,8 +24,7 @@ from psdb_shardsvr.commands.writes import delete as delete_command
 from psdb_shardsvr.commands.writes import update as update_command
 from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.writes.inserts import InsertRun
-from psdb_shardsvr.writes.writer import Writer, writer_of
+from psdb_shardsvr.writes.writer import Writer
 
 _INSERTS_TOGETHER_MAX: Final = 1024
 _DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
@@ -109,7 +108,7 @@ async def bulk_write(request: Request[Member]) -> Reply:
     namespaces = [(*split_namespace(row["ns"]), row.get("collectionUUID")) for row in infos]
     for db, name, _uuid in namespaces:
         check_collection_name(db, name)
-    bulk = _Bulk(request, namespaces, writer_of(request))
+    bulk = _Bulk(request, namespaces, request.node.writers.for_request(request))
     if bulk.writer.retryable and any(row.get("multi") for row in operations):
         raise MongoError(
             Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
@@ -188,7 +187,7 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     """Run inserts into one collection, and note the rows of those that ran."""
     request, name = bulk.on(operations[0]["insert"])
     args = bulk.request.args
-    run = InsertRun(
+    run = request.node.inserts.begin(
         request,
         name,
         bulk.writer,

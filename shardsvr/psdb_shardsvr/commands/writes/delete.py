@@ -17,8 +17,7 @@ from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.writes import deletes, selections
-from psdb_shardsvr.writes.writer import Writer, writer_of
+from psdb_shardsvr.writes.writer import Writer
 
 
 def _limit(value: Any, path: str) -> int:
@@ -50,7 +49,7 @@ async def delete(request: Request[Member]) -> Reply:
     name = name_of(request)
     statements = [STATEMENT.parse(item) for item in request.args["deletes"]]
     check_batch_size(len(statements))
-    writer = writer_of(request)
+    writer = request.node.writers.for_request(request)
     if writer.retryable and any(item["limit"] != 1 for item in statements):
         raise MongoError(
             Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with limit=0"
@@ -90,7 +89,7 @@ async def run_statement(
         request.op, request.db, name, request.args.get("collectionUUID")
     )
     limit = statement["limit"]
-    selection = selections.compile_selection(
+    selection = request.node.selector.compile(
         request,
         name,
         statement["q"],
@@ -99,7 +98,7 @@ async def run_statement(
         let=request.args.get("let"),
         multi=limit == 0,
     )
-    deleted, _image = await deletes.delete_statement(
+    deleted, _image = await request.node.deletes.execute(
         request, name, selection, multi=limit == 0, writer=writer, index=index
     )
     request.node.operations.counters.documents["deleted"] += deleted

@@ -13,11 +13,11 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.writes import deletes, selections, updates
+from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.updates import UpdateResult
-from psdb_shardsvr.writes.writer import Writer, writer_of
+from psdb_shardsvr.writes.writer import Writer
 
 _EXECUTION: Final = "Plan executor error during findAndModify"
 
@@ -46,7 +46,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     args = request.args
     name = name_of(request)
     _check(args)
-    selection = selections.compile_selection(
+    selection = request.node.selector.compile(
         request,
         name,
         args.get("query", {}),
@@ -56,7 +56,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         let=args.get("let"),
     )
     project = _projection(args, selection)
-    writer = writer_of(request)
+    writer = request.node.writers.for_request(request)
     earlier = writer.result(0)
     if args.get("remove"):
         return await _remove(request, name, selection, project, writer, earlier)
@@ -68,7 +68,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
             filled_update(statement, args, request.node.clock), selection.context
         )
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
-            result = await updates.update_statement(
+            result = await request.node.updates.execute(
                 request,
                 name,
                 selection,
@@ -120,7 +120,7 @@ async def _remove(
         count, image = earlier["n"], earlier.get("before")
     else:
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
-            count, image = await deletes.delete_statement(
+            count, image = await request.node.deletes.execute(
                 request, name, selection, multi=False, writer=writer, index=0, keep_image=True
             )
         request.node.operations.counters.documents["deleted"] += count

@@ -12,8 +12,6 @@ from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
-from psdb_shardsvr.writes.inserts import InsertRun
-from psdb_shardsvr.writes.writer import writer_of
 from psdb_store.records.collection import Collection
 
 _NULL = 0x0A
@@ -49,10 +47,10 @@ async def insert(request: Request[Member]) -> Reply:
     args = request.args
     raws = raw_documents(request, "documents")
     check_batch_size(len(raws))
-    run = InsertRun(
+    run = request.node.inserts.begin(
         request,
         name,
-        writer_of(request),
+        request.node.writers.for_request(request),
         ordered=args.get("ordered", True),
         validate=not args.get("bypassDocumentValidation", False),
     )
@@ -70,7 +68,13 @@ async def _insert_buckets(request: Request[Member], collection: Collection) -> R
     check_batch_size(len(raws))
     options = collection.options["timeseries"]
     rows = [row for raw in raws for row in buckets.unpacked(raw, options)]
-    run = InsertRun(request, collection.name, writer_of(request), ordered=True, validate=True)
+    run = request.node.inserts.begin(
+        request,
+        collection.name,
+        request.node.writers.for_request(request),
+        ordered=True,
+        validate=True,
+    )
     await run.run(rows)
     request.node.operations.counters.inserted(run.done, run.count)
     if run.errors:

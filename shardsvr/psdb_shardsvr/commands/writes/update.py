@@ -15,10 +15,10 @@ from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.writes import selections, updates
+from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.updates import UpdateResult
-from psdb_shardsvr.writes.writer import Writer, writer_of
+from psdb_shardsvr.writes.writer import Writer
 
 STATEMENT: Final = FieldSet(
     "update.updates",
@@ -44,7 +44,7 @@ async def update(request: Request[Member]) -> Reply:
     check_batch_size(len(statements))
     for statement in statements:
         check_stages(statement["u"])
-    writer = writer_of(request)
+    writer = request.node.writers.for_request(request)
     if writer.retryable and any(item.get("multi") for item in statements):
         raise MongoError(
             Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
@@ -123,7 +123,7 @@ async def run_statement(
     multi = statement.get("multi", False)
     if multi and statement.get("sort"):
         raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify sort with multi=true")
-    selection = selections.compile_selection(
+    selection = request.node.selector.compile(
         request,
         name,
         statement["q"],
@@ -142,7 +142,7 @@ async def run_statement(
         raise MongoError(
             Code.FAILED_TO_PARSE, "multi update is not supported for replacement-style update"
         )
-    result = await updates.update_statement(
+    result = await request.node.updates.execute(
         request,
         name,
         selection,

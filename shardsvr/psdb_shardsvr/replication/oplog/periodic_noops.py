@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from psdb_base.errors import MongoError
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
+from psdb_server.parameters import Parameters
+from psdb_shardsvr.core.role import ReplicationRole
+from psdb_shardsvr.core.storage import Storage
 
 INTERVAL: Final = "periodicNoopIntervalSecs"
 ENABLED: Final = "writePeriodicNoops"
 
 
-async def write(member: Member) -> None:
+async def write(storage: Storage, role: ReplicationRole, parameters: Parameters) -> None:
     """Append one whenever nothing was written for as long as the parameter says."""
     seen = 0
     while True:
-        await asyncio.sleep(member.parameters[INTERVAL])
-        engine = member.engine
-        if member.is_primary and member.parameters[ENABLED] and engine.log_end == seen:
+        await asyncio.sleep(parameters[INTERVAL])
+        engine = storage.engine
+        if role.is_primary and parameters[ENABLED] and engine.log_end == seen:
             try:
                 engine.writer.append_noop()
             except MongoError:  # the disk has failed, which others are told

@@ -11,38 +11,52 @@ transaction
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING
 
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import Ask, Run
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.core.role import ReplicationRole
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
+from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions import describing
+from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.waiting import decided, take_turn
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
-
-
-def require_primary(request: Request) -> None:
-    """Raise 10107 where this member is not the primary, which alone has transactions."""
-    if not request.node.is_primary:  # type: ignore[attr-defined]
-        raise not_primary()
+from psdb_world.ports import Clock
 
 
 class StatementSteps:
     """The steps, for one member."""
 
-    def __init__(self, member: Member, turns: SessionCheckout) -> None:
-        self._member = member
+    def __init__(
+        self,
+        storage: Storage,
+        role: ReplicationRole,
+        identity: ShardIdentity,
+        sections: CriticalSections,
+        transactions: Transactions,
+        turns: SessionCheckout,
+        clock: Clock,
+    ) -> None:
+        self._storage = storage
+        self._role = role
+        self._identity = identity
+        self._sections = sections
+        self._transactions = transactions
         self._turns = turns
+        self._clock = clock
+
+    def require_primary(self, _request: Request) -> None:
+        """Raise 10107 where this member is not the primary, which alone has transactions."""
+        if not self._role.is_primary:
+            raise not_primary()
 
     def check_member(self, _request: Request) -> None:
         """Raise 20 on a server that belongs neither to a replica set nor to a cluster."""
-        member = self._member
-        if member.replica_set is None and member.identity.shard_name is None:
+        if not self._role.is_replicated and self._identity.shard_name is None:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
                 "Transaction numbers are only allowed on a replica set member or mongos",
@@ -53,7 +67,7 @@ class StatementSteps:
 
         What closed it may wait for a write that waits for this transaction.
         """
-        sections = self._member.sharding.sections
+        sections = self._sections
 
         def ask_at_once(request: Request) -> Awaitable[None] | None:
             if sections.closed and not request.generic.start_transaction:
@@ -75,7 +89,7 @@ class StatementSteps:
         async def in_turn(request: Request) -> Reply:
             lsid = request.generic.lsid
             assert lsid is not None, "checked with the generic arguments"
-            await take_turn(self._member, turns, request, lsid)
+            await take_turn(self._storage.engine, turns, request, lsid)
             try:
                 reply: Reply = await run(request)
             finally:
@@ -86,25 +100,24 @@ class StatementSteps:
 
     def as_part(self, run: Run) -> Run:
         """Run a statement as a part of its transaction."""
-        member = self._member
 
         async def part(request: Request) -> Reply:
-            transaction = member.transactions.enter(request)
-            metrics, started = member.transactions.metrics, request.op.elapsed_seconds()
+            transaction = self._transactions.enter(request)
+            metrics, started = self._transactions.metrics, request.op.elapsed_seconds()
             transaction.connection = request.connection
             request.op.snapshot = transaction.work
             metrics.running += 1
             transaction.running = True
             request.op.report = lambda: describing.fields(
-                member, transaction, request.op.elapsed_seconds() - started
+                self._clock, transaction, request.op.elapsed_seconds() - started
             )
             try:
-                await decided(member, request, transaction.work.view.at)
+                await decided(self._storage.engine, request, transaction.work.view.at)
                 reply: Reply = await run(request)
             except BaseException as error:
                 transaction.work.end()
                 if isinstance(error, MongoError) and not is_transient(error.code):
-                    await member.engine.committed(member.engine.log_end)
+                    await self._storage.engine.committed(self._storage.engine.log_end)
                 raise
             finally:
                 metrics.running -= 1

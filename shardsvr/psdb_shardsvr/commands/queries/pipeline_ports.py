@@ -1,0 +1,24 @@
+"""Construction of the ports for the pipeline of a request."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.commands.diagnostics.stages import source_rows
+from psdb_shardsvr.member import Member
+from psdb_shardsvr.pipelines.ports import Ports
+from psdb_shardsvr.sharding.scope import Scope
+
+
+def ports_for(
+    request: Request[Member],
+    name: str | None,
+    scope: Scope | None = None,
+    *,
+    validates: bool = True,
+) -> Ports:
+    """Return the ports of a pipeline over the collection `name`, or over the database if None."""
+    member = request.node
+    rows = partial(source_rows, member)
+    return Ports(member.pipelines, request.op, request.db, name, scope, rows, validates=validates)

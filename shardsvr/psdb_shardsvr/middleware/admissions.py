@@ -1,0 +1,130 @@
+"""Admissions: the checks that decide whether a command may run on this member now."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import Final
+
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_query.numeric import clamp_to_long
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, Settings, default_concern
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.maintenance.profiler import Profiler
+from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
+from psdb_shardsvr.transactions.waiting import decided
+from psdb_world.hybrid_clock import HybridClock, number_of
+
+_ON_ADMIN: Final = ("bulkWrite", "renameCollection")
+"""Commands on admin that write to databases of users."""
+
+
+class Admissions:
+    """Each method returns None to admit a request, returns an awaitable to delay it, or raises."""
+
+    def __init__(
+        self,
+        storage: Storage,
+        replica_set: ReplicaSet | None,
+        clock: HybridClock,
+        profiler: Profiler,
+        versions: ShardVersionCheck,
+        settings: Settings,
+    ) -> None:
+        self._storage = storage
+        self._replica_set = replica_set
+        self._clock = clock
+        self._profiler = profiler
+        self._versions = versions
+        self._settings = settings
+        self.is_replicated = replica_set is not None
+
+    def primary(self, request: Request) -> Awaitable[None] | None:
+        replica_set = self._replica_set
+        assert replica_set is not None
+        return None if replica_set.admits(request.db) else replica_set.admit(request)
+
+    def read_time(self, request: Request) -> Awaitable[None] | None:
+        concern = request.generic.read_concern
+        if not concern or not ("afterClusterTime" in concern or "atClusterTime" in concern):
+            return None
+        after = concern.get("afterClusterTime")
+        if after is not None and request.generic.autocommit is not None:
+            if 0 < number_of(after) <= self._storage.engine.versions.committed_at:
+                return None
+        return self._wait_for_time(request)
+
+    async def _wait_for_time(self, request: Request) -> None:
+        """Wait for the time that is asked for: one member has applied every one it has given."""
+        concern = request.generic.read_concern
+        name = "atClusterTime" if "atClusterTime" in concern else "afterClusterTime"
+        after = concern[name]
+        if after == Timestamp(0, 0):
+            raise MongoError(Code.INVALID_OPTIONS, f"{name} cannot be a null timestamp")
+        if after > self._clock.now:
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                f"readConcern {name} value must not be greater than the current clusterTime",
+            )
+        committed = concern.get("level") in ("majority", "snapshot")
+        if self._replica_set is not None:
+            await self._replica_set.waiters.wait_for_time(request, after, committed=committed)
+        elif committed and self._storage.engine.versions.committed_time < after:
+            await self._storage.engine.committed(self._storage.engine.log_end)
+        if request.generic.autocommit is None:  # a transaction waits for its view's time
+            await decided(self._storage.engine, request, number_of(after))
+
+    def profiling(self, request: Request) -> None:
+        profiler = self._profiler
+        if profiler.active and profiler.level(request.db).level:
+            request.op.profiled = True
+
+    def ownership(self, request: Request) -> Awaitable[None] | None:
+        routed = request.message.routed or request.generic.routed
+        versions = self._versions
+        if routed is None or versions.admits(request, routed):
+            return None
+        return versions.admit(request, routed, request.target)
+
+    def raw_data(self, request: Request) -> None:
+        if not request.generic.raw_data:
+            return
+        names = [row.get("ns") for row in request.args.get("nsInfo", ()) if type(row) is dict]
+        for ns in names or [request.op.ns]:
+            db, _, name = str(ns).partition(".")
+            found = self._storage.engine.collection(db, name)
+            if found is not None and found.is_timeseries:
+                raise MongoError(
+                    Code.COMMAND_NOT_SUPPORTED,
+                    f"PSDB keeps measurements without buckets: use {ns} without rawData",
+                )
+
+    def defaults(self, request: Request) -> None:
+        concern = request.generic.read_concern
+        settings = self._settings
+        if settings.any_set:
+            concern = concern or default_concern(settings, "defaultReadConcern")
+            limit = settings.get(DEFAULT_MAX_TIME).get("readOperations")
+            if limit and request.body.get("maxTimeMS") is None:
+                request.op.limit(clamp_to_long(limit))
+        if concern:
+            request.op.committed = concern.get("level") == "majority"
+
+    def write_block(self, request: Request) -> None:
+        check_write_block(self._settings, request)
+
+    def history(self, _request: Request) -> Awaitable[None] | None:
+        """Return what a write has to wait for, seldom anything."""
+        seconds = self._storage.engine.versions.pause_seconds
+        return asyncio.sleep(seconds) if seconds else None
+
+
+def check_write_block(settings: Settings, request: Request) -> None:
+    """Raise UserWritesBlocked (371) for a user's write under `setUserWriteBlockMode`."""
+    if settings.any_set and settings.get(WRITE_BLOCK):
+        if request.db not in ("admin", "config", "local") or request.command.name in _ON_ADMIN:
+            raise MongoError(Code.USER_WRITES_BLOCKED, "User writes blocked")

@@ -1,0 +1,111 @@
+"""Middleware around writes: session checkout, the fsync lock and the wait for the commit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.write_concerns import parse_write_concern
+from psdb_server.dispatch.command import Reply, Request
+from psdb_server.dispatch.middleware import Run
+from psdb_shardsvr.catalog.settings import Settings, default_concern
+from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.middleware.admissions import check_write_block
+from psdb_shardsvr.replication import replicated_writes
+from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
+from psdb_shardsvr.transactions.waiting import take_turn
+
+
+class WriteLayers:
+    """Each public method but `write_through` wraps a handler in one layer."""
+
+    def __init__(
+        self,
+        storage: Storage,
+        replica_set: ReplicaSet | None,
+        settings: Settings,
+        fsync_lock: FsyncLock,
+        turns: SessionCheckout,
+    ) -> None:
+        self._storage = storage
+        self._replica_set = replica_set
+        self._settings = settings
+        self._fsync_lock = fsync_lock
+        self._turns = turns
+
+    def settled(self, run: Run) -> Run:
+        replica_set = self._replica_set
+        if replica_set is not None:
+            return lambda request: replicated_writes.execute(
+                replica_set, request, self._write_concern(request), run
+            )
+
+        async def settled(request: Request) -> Reply:
+            lone = self._storage.engine.journal.writes_alone(request.connection.id)
+            try:
+                reply: Reply = await run(request)
+            except MongoError:
+                await self._storage.engine.committed(self._storage.engine.log_end, lone=lone)
+                raise
+            await self._storage.engine.committed(self._storage.engine.log_end, lone=lone)
+            concern = self._write_concern(request)
+            if not concern:
+                return reply
+            return with_failure(answer(request, reply, concern), on_one_member(concern))
+
+        return settled
+
+    def under_fsync_lock(self, run: Run) -> Run:
+        lock = self._fsync_lock
+
+        async def entered(request: Request) -> Reply:
+            await lock.enter(request.op)
+            try:
+                reply: Reply = await run(request)
+            finally:
+                lock.leave()
+            return reply
+
+        return entered
+
+    def in_turn(self, run: Run) -> Run:
+        turns = self._turns
+
+        async def in_turn(request: Request) -> Reply:
+            lsid = request.generic.lsid
+            assert lsid is not None
+            await take_turn(self._storage.engine, turns, request, lsid)
+            try:
+                reply: Reply = await run(request)
+            finally:
+                turns.release(lsid)
+            return reply
+
+        def write(request: Request) -> Coroutine[Any, Any, Reply]:
+            return run(request) if request.generic.txn_number is None else in_turn(request)
+
+        return write
+
+    async def write_through(
+        self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
+    ) -> Reply:
+        """Run what writes within a command that else reads (`$out`, `$merge`, `mapReduce`).
+
+        It is held to all that holds for commands that always write: the block of users' writes,
+        the lock of `fsync`, the wait for the log, the write concern.
+        """
+        check_write_block(self._settings, request)
+        reply: Reply = await self.settled(self.under_fsync_lock(lambda _request: run()))(request)
+        return reply
+
+    def _write_concern(self, request: Request) -> Document:
+        """Return the write concern of a command, the cluster's default where it names none."""
+        concern = request.generic.write_concern
+        if concern or not request.command.write_concern or not self._settings.any_set:
+            return concern
+        return parse_write_concern(default_concern(self._settings, "defaultWriteConcern"))

@@ -1,0 +1,100 @@
+"""Planning of the collection scan that feeds a pipeline, with leading stages pushed down."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from psdb_query.context import Env
+from psdb_query.filters import compile_filter
+from psdb_query.stages.pipeline import Pipeline
+from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
+from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
+from psdb_shardsvr.planning import Plan, plan_query
+from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.reads.metadata import wanted_meta
+from psdb_shardsvr.sharding.scope import Scope
+from psdb_store.records.states import State
+
+_OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
+
+_WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
+
+
+class PlannedSource(Struct, frozen=True):
+    """The beginning of a pipeline as a plan.
+
+    Args:
+        plan: Gives the records.
+        done: How many stages it has done.
+        near: What a leading `$geoNear` asks for, which the plan gives in its order.
+        wanted: Metadata of the records that are wanted beside them.
+
+    """
+
+    plan: Plan
+    done: int
+    near: NearSource | None = None
+    wanted: frozenset[str] = frozenset()
+
+
+def plan_source(
+    state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
+) -> PlannedSource:
+    """Plan the leading `$match` (and `$sort`, where an index gives the order)."""
+    leading = pipeline.leading()
+    context = pipeline.context.expressions
+    guards = scope is not None and scope.is_of(state.ns)
+    near = nearest_first(state.collection, pipeline, env)
+    if near is not None:
+        chosen = scope.guarded(near.filter) if scope is not None and guards else near.filter
+        plan = plan_query(
+            Query(state, chosen, env, hint=hint, limit=near.limit, collation=context.collation)
+        )
+        return PlannedSource(plan, near.at, near)
+    chosen = leading.match.filter if leading.match is not None else compile_filter({}, context)
+    if scope is not None and guards:
+        chosen = scope.guarded(chosen)
+    wanted = _wanted_of_records(pipeline)
+    if wanted:
+        # Not from an index alone: what is told of is a record.
+        plan = plan_query(
+            Query(state, chosen, env, hint=hint, collation=context.collation, meta=True)
+        )
+        return PlannedSource(plan, leading.after_match, wanted=wanted)
+    shown = shown_fields(pipeline, leading.after_match)
+    if leading.sort is None:
+        keys = group_keys(state, pipeline, chosen, env, hint, shown)
+        if keys is not None:
+            return PlannedSource(keys, leading.after_match)
+    plan = plan_query(
+        Query(
+            state,
+            chosen,
+            env,
+            hint=hint,
+            collation=context.collation,
+            projection=shown,
+            sort=leading.sort.sorter if leading.sort is not None else None,
+            limit=leading.limit if leading.sort is not None else None,
+        )
+    )
+    if leading.sort is None:
+        return PlannedSource(plan, leading.after_match)
+    if plan.sorted_by_index:
+        done = leading.after_match if leading.limit else leading.after_sort
+        return PlannedSource(plan, done)
+    plain = plan_query(
+        Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
+    )
+    return PlannedSource(plain, leading.after_match)
+
+
+def _wanted_of_records(pipeline: Pipeline) -> frozenset[str]:
+    """Return the metadata of records that a pipeline looks at."""
+    if "$meta" not in repr(pipeline.spec):
+        return frozenset()
+    match = pipeline.leading().match
+    is_text = match is not None and match.is_text
+    return wanted_meta(pipeline.spec) & (_WITH_TEXT if is_text else _OF_RECORDS)
