@@ -7,10 +7,8 @@ answer rests on what may be undone.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
-from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -31,6 +29,7 @@ from psdb_shardsvr.change_streams.stream import ChangeStreams
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.coordination.coordinator import PrimaryOnlyService
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.role import ReplicationRole
@@ -50,14 +49,20 @@ from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
 from psdb_shardsvr.middleware.transactions import StatementSteps
 from psdb_shardsvr.middleware.writes import WriteLayers
+from psdb_shardsvr.migration import recovery
+from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.migration.range_deletion import RangeDeleter
 from psdb_shardsvr.pipelines import spill
 from psdb_shardsvr.pipelines.ports import PipelineRunner
 from psdb_shardsvr.replication.oplog import periodic_noops
-from psdb_shardsvr.sharding import config_servers, recovery
+from psdb_shardsvr.sharding import config_servers
+from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.state import ShardingState
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History, SnapshotReads
+from psdb_shardsvr.transactions.two_phase_commit import CommitCoordinators
 from psdb_shardsvr.writes.deletes import DeleteExecutor
 from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.inserts import InsertExecutor
@@ -132,10 +137,6 @@ class Member(Node):
         self.settings = Settings(self.storage, self.catalog)
         self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
         self.backups = Backups()
-        self.sharding = ShardingState(self)
-        self.collections = CollectionAccess(
-            self.storage, self.catalog, self.parameters, self.sharding.versions.check_past
-        )
         self._awake = Awake(world.clock, SESSION_IDLE_MINUTES * 60)
         self.replica_set: ReplicaSet | None = None
         name = options.get("replication", {}).get("replSetName")
@@ -145,7 +146,31 @@ class Member(Node):
             self.replica_set = ReplicaSet(self, name)
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
         self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
-        self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        log = world.log.bind(component="SHARDING")
+        self.sharding = ShardingState(
+            self.storage, Records(self.storage, self.catalog), self.identity, self.peers, log
+        )
+        self.versions = ShardVersionCheck(
+            self.sharding, self.storage, self.replication, self.identity
+        )
+        self.collections = CollectionAccess(
+            self.storage, self.catalog, self.parameters, self.versions.check_past
+        )
+        self.coordinators = PrimaryOnlyService(
+            self.storage, self.catalog, self.operations, world, log, self.tasks
+        )
+        self.migrations = Migrations(
+            self.sharding,
+            self.storage,
+            self.catalog,
+            self.identity,
+            self.peers,
+            self.coordinators,
+            self.cursors,
+            self.clock,
+            world,
+        )
+        self.range_deleter = RangeDeleter(self.migrations, self.replication, self.operations)
         self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
         self.session_checkout = SessionCheckout()
         self.era = MetadataEpoch()
@@ -158,6 +183,15 @@ class Member(Node):
             self.cursors,
             self.tasks,
             lambda: self.slow_ms,
+        )
+        self.commits = CommitCoordinators(
+            self.coordinators,
+            self.transactions,
+            self.identity,
+            self.peers,
+            self.parameters,
+            self.write_admission,
+            self.session_checkout,
         )
         self.ttl = TtlMonitor(world, self.parameters, self.storage, self.write_admission)
         self._profile_writer = ProfileWriter(
@@ -174,7 +208,7 @@ class Member(Node):
 
     def _wire_statements(self) -> None:
         storage, collections, contexts = self.storage, self.collections, self.contexts
-        versions, sections = self.sharding.versions, self.sharding.sections
+        versions, sections = self.versions, self.sharding.sections
         self.preparer = DocumentPreparer(self.clock, self.world.random)
         self.writers = WriterFactory(storage, self.transactions)
         self.selector = DocumentSelector(collections, contexts, versions)
@@ -212,8 +246,8 @@ class Member(Node):
 
     def _wire_middleware(self) -> None:
         storage, replica_set, role = self.storage, self.replica_set, self.replication
-        admissions = Admissions(
-            storage, replica_set, self.clock, self.profiler, self.sharding.versions, self.settings
+        self._admissions = admissions = Admissions(
+            storage, replica_set, self.clock, self.profiler, self.versions, self.settings
         )
         snapshots = SnapshotReads(storage, self.history, role, self.identity)
         self.read_concern = ReadConcernLayer(storage, replica_set, snapshots)
@@ -292,6 +326,9 @@ class Member(Node):
         self.storage.options = msgspec.structs.replace(
             self.storage.options, history_ms=self.history.milliseconds if given else 0
         )
+        # A single-process cluster replaces the clock after construction.
+        self.migrations.clock = self.peers._clock = self.preparer._clock = self.clock  # noqa: SLF001
+        self._admissions._clock = self.clock  # noqa: SLF001
         await self.storage.open(self.world, self.clock)
         spill.sweep(self.world, self.storage.dbpath)
         if self.replica_set is not None:
@@ -302,7 +339,7 @@ class Member(Node):
         self.spawn(self.ttl.run())
         if self.replica_set is not None:
             self.spawn(periodic_noops.write(self.storage, self.replica_set, self.parameters))
-        recovery.start(self)
+        self.spawn(self.range_deleter.run())
         self.spawn(
             config_servers.follow(
                 self.storage, self.replication, self.identity, self.peers, self.sharding.log
@@ -312,12 +349,16 @@ class Member(Node):
     async def on_step_up(self) -> None:
         """Write what a primary sees to before it serves: on a standalone at the start."""
         await compatibility.ensure(self.engine)
-        recovery.resume(self)
+        self.coordinators.end()
+        self.migrations.reset()
+        recovery.resume(self.migrations)
+        self.commits.resume()
 
     def on_step_down(self) -> None:
         """End what only a primary does."""
         self.transactions.forget_all()
-        self.sharding.reset()
+        self.coordinators.end()
+        self.migrations.reset()
 
     def _attach_engine(self, engine: Engine) -> None:
         engine.writer.shard_key = self.sharding.shard_key
@@ -466,7 +507,3 @@ class Member(Node):
         address = str(self.options.get("net", {}).get("bindIp", "")).split(",")[0].strip()
         everywhere = ("", "*", "0.0.0.0", "::")  # noqa: S104 -- compared, not bound
         return f"{address}:{port}" if address not in everywhere else self.host
-
-    def internal_operation(self, name: str, db: str) -> Operation:
-        """Begin an operation of the server's own (TTL, index builds)."""
-        return self.operations.begin(None, name, db)

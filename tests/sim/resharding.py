@@ -66,7 +66,7 @@ class WithReshardings(ShardedScenario):
             left := [
                 change.describe()
                 for node in self.groups["config"]
-                for change in node.member.sharding.service.running
+                for change in node.member.coordinators.running
             ]
             + [  # what a primary has yet to take up
                 row

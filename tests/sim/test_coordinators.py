@@ -16,7 +16,7 @@ from psdb_base.values import Document
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
 from psdb_configsvr.ddl import refine_key, shard_collection
-from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase, locked
+from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import CONFIG_ADDRESS, SimCluster
 from sim.script import play
@@ -47,7 +47,7 @@ class Recorded:
     async def step(self, change: Coordinator) -> None:
         found = change.stored()
         assert found is not None
-        assert locked(change.member, change.ns).locked()
+        assert change.service.lock(change.ns).locked()
         self.steps.append(found["phase"])
         if self.errors:
             raise self.errors.pop(0)
@@ -57,8 +57,8 @@ class Recorded:
 
 
 async def carry_out(cluster: SimCluster, kind: Kind) -> Document:
-    service = cluster.config.member.sharding.service
-    answer: Document = await cluster.config.run(service.carry_out(kind, {"_id": "db.x"}))
+    service = cluster.config.member.coordinators
+    answer: Document = await cluster.config.run(service.carry_out(kind, None, {"_id": "db.x"}))
     return answer
 
 
@@ -110,7 +110,7 @@ def test_phases_are_written_run_undone_and_repeated(
             assert caught.value.code == code
         assert recorded.steps == steps
         assert await nothing_under_way(cluster)
-        assert cluster.config.member.sharding.service.running == []
+        assert cluster.config.member.coordinators.running == []
 
     play(script)
 
@@ -127,11 +127,11 @@ def test_a_new_primary_takes_up_what_it_finds(
 
     async def script(cluster: SimCluster) -> None:
         member = cluster.config.member
-        await cluster.config.run(store.ready(member, store.COORDINATORS))
-        store.write(
-            member, [(store.COORDINATORS, {"_id": "db.x", "op": "recorded", "phase": phase})]
+        await cluster.config.run(member.cluster.store.ready(store.COORDINATORS))
+        member.cluster.store.write(
+            [(store.COORDINATORS, {"_id": "db.x", "op": "recorded", "phase": phase})]
         )
-        await cluster.config.run(store.settled(member))
+        await cluster.config.run(member.cluster.store.settled())
         cluster.config.cut_power()
         await cluster.config.start()
         await until(cluster, lambda: nothing_under_way(cluster))
@@ -166,7 +166,7 @@ def test_those_who_wait_are_told_that_the_primary_stepped_down() -> None:
         with pytest.raises(MongoError) as caught:
             await waiting
         assert caught.value.code == Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE
-        assert not locked(cluster.config.member, "db.x").locked()
+        assert not cluster.config.member.coordinators.lock("db.x").locked()
 
     play(script)
 
@@ -215,7 +215,8 @@ def test_a_change_goes_on_after_a_crash(
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         with monkeypatch.context() as patch:
-            patch.setattr(module, name, stuck)
+            handlers = "shard_collection" if module is shard_collection else "ddl"
+            patch.setattr(f"psdb_configsvr.commands.{handlers}.{name}", stuck)
             asked = asyncio.create_task(cluster.client(seconds=5.0).command("admin", command))
             await there.wait()
             cluster.config.cut_power()
@@ -262,12 +263,11 @@ def test_drops_that_an_earlier_release_began_are_ended() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         member = cluster.config.member
-        row = store.find(member, "collections", f"{DB}.s")
+        row = member.cluster.store.find("collections", f"{DB}.s")
         assert row is not None
         await cluster.client().command("other", {"insert": "c", "documents": [{}]})
-        await cluster.config.run(store.ready(member, store.COORDINATORS))
-        store.write(
-            member,
+        await cluster.config.run(member.cluster.store.ready(store.COORDINATORS))
+        member.cluster.store.write(
             [
                 (store.COORDINATORS, {"_id": f"{DB}.s", "op": "drop", "uuid": row["uuid"]}),
                 (
@@ -277,7 +277,7 @@ def test_drops_that_an_earlier_release_began_are_ended() -> None:
             ],
             [("collections", f"{DB}.s")],
         )
-        await cluster.config.run(store.settled(member))
+        await cluster.config.run(member.cluster.store.settled())
         cluster.config.cut_power()
         await cluster.config.start()
         await until(cluster, lambda: nothing_under_way(cluster))
@@ -334,16 +334,15 @@ def test_a_shard_ends_what_an_earlier_release_began(phase: str, outcome: str | N
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         config, shard = cluster.config.member, cluster.shard.member
-        row = store.find(config, "collections", f"{DB}.s")
+        row = config.cluster.store.find("collections", f"{DB}.s")
         assert row is not None
-        store.write(
-            config,
+        config.cluster.store.write(
             [
                 (
                     "shards",
                     {"_id": "far", "host": "far:1", "state": 1, "topologyTime": Timestamp(1, 1)},
                 )
-            ],
+            ]
         )
         document = shards_document(phase, row)
         records = shard.sharding.records
@@ -355,7 +354,7 @@ def test_a_shard_ends_what_an_earlier_release_began(phase: str, outcome: str | N
         state = cluster.shard.member.sharding
         await until(cluster, lambda: not state.records.all("migrationCoordinators"))
         await until(cluster, lambda: not state.sections.closed and not state.tasks(f"{DB}.s"))
-        decided = store.find(config, routing.OUTCOMES, document["_id"])
+        decided = config.cluster.store.find(routing.OUTCOMES, document["_id"])
         assert decided is not None
         assert decided["outcome"] == (outcome or "aborted")
         part = cluster.shard.member.engine.collection(DB, "s")

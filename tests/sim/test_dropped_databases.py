@@ -123,9 +123,9 @@ def test_a_command_that_comes_late_leaves_the_next_database_alone(
     parts: list[Document] = []
     send = drop_database.command_on
 
-    async def noted(member: Any, shard: str, command: Document) -> Any:
+    async def noted(context: Any, shard: str, command: Document) -> Any:
         parts.append(command)
-        return await send(member, shard, command)
+        return await send(context, shard, command)
 
     async def script(cluster: SimCluster) -> None:
         monkeypatch.setattr(drop_database, "command_on", noted)
@@ -134,7 +134,7 @@ def test_a_command_that_comes_late_leaves_the_next_database_alone(
         await cluster.client().command(DB, insert(2))
         late = next(part for part in parts if "_shardsvrDropDatabasePart" in part)
         with pytest.raises(MongoError) as caught:
-            await send(cluster.config.member, "shard0", late)
+            await send(cluster.config.member.cluster, "shard0", late)
         assert caught.value.code == 117
         found = await cluster.client().command(DB, {"find": "c"})
         assert found["cursor"]["firstBatch"] == [{"_id": 2}]

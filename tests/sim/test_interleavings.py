@@ -190,9 +190,9 @@ def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> N
 def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.MonkeyPatch) -> None:
     settle = replicated_writes.settle
 
-    async def overtaken(member: Any, *arguments: Any) -> Document | None:
-        failure = await settle(member, *arguments)
-        member.engine.writer.append_noop()  # somebody else's, which came during the wait
+    async def overtaken(replica_set: Any, *arguments: Any) -> Document | None:
+        failure = await settle(replica_set, *arguments)
+        replica_set.member.engine.writer.append_noop()  # somebody else's, which came during the wait
         return failure
 
     async def script(trial: Scripted) -> None:

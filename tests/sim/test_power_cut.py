@@ -21,6 +21,7 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.middleware.writes import WriteLayers
 from psdb_store.records.sessions import SessionTable
 from sim.cluster import CannotStart, SimNode
 from sim.loop import NonDeterminism
@@ -107,7 +108,7 @@ def no_folder_sync(node: SimNode) -> None:
 
 @contextlib.contextmanager
 def reply_before_commit() -> Iterator[None]:
-    with mock.patch.object(MemberSteps, "_settled", lambda _steps, run: run):
+    with mock.patch.object(WriteLayers, "settled", lambda _steps, run: run):
         yield
 
 

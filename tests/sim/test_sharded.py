@@ -14,8 +14,9 @@ import pytest
 from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_shardsvr.migration.range_deletion import Readers
-from psdb_shardsvr.sharding.ownership import ShardFilter
+from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
+from psdb_shardsvr.transactions.two_phase_commit import CommitCoordinators
 from sim.ambushed_commits import AmbushedCommits
 from sim.linearizable import Undecided
 from sim.loop import SimulationError
@@ -86,7 +87,8 @@ def with_a_fence_that_says_aborted(patch: pytest.MonkeyPatch) -> None:
 
 
 def without_recovery(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("psdb_shardsvr.sharding.recovery.resume", lambda member: member.sharding.reset())
+    patch.setattr("psdb_shardsvr.migration.recovery.resume", lambda _migrations: None)
+    patch.setattr(CommitCoordinators, "resume", lambda _self: None)
 
 
 PLANTS = [

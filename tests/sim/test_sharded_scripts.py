@@ -215,9 +215,9 @@ def test_a_recipient_that_was_not_told_the_end_asks_for_it(monkeypatch: pytest.M
 
     async def forget(trial: Scripted) -> None:
         config = (await trial.leader_of(CONFIG)).member
-        rows = store.unordered(config, routing.OUTCOMES)
+        rows = config.cluster.store.unordered(routing.OUTCOMES)
         assert rows
-        store.write(config, [], [(routing.OUTCOMES, row["_id"]) for row in rows])
+        config.cluster.store.write([], [(routing.OUTCOMES, row["_id"]) for row in rows])
 
     async def script(trial: Scripted) -> None:
         monkeypatch.setattr("psdb_shardsvr.migration.donor.tell_recipient", tell_nobody)
@@ -364,9 +364,9 @@ def test_shards_and_config_servers_that_are_away() -> None:
 def test_nothing_is_given_to_a_shard_that_was_taken_out_meanwhile(
     monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
-    def take_out(member: Any, _identifier: Any) -> None:
+    def take_out(catalog: Any, _identifier: Any) -> None:
         """Stand in for the last check: a shard that is drained leaves at this moment."""
-        store.write(member, [], [("shards", "shard1")])
+        catalog.write([], [("shards", "shard1")])
 
     async def script(trial: Scripted) -> None:
         client = trial.router_client().inner
@@ -404,18 +404,16 @@ def test_who_steps_down_before_it_serves_ends_what_it_took_up(
 
     async def script(trial: Scripted) -> None:
         old = await trial.leader_of(CONFIG)
-        await old.run(store.ready(old.member, store.COORDINATORS))
-        store.write(old.member, [(store.COORDINATORS, {"_id": "db.x", "op": kind.name})])
-        await old.run(store.settled(old.member))
+        await old.run(old.member.cluster.store.ready(store.COORDINATORS))
+        old.member.cluster.store.write([(store.COORDINATORS, {"_id": "db.x", "op": kind.name})])
+        await old.run(old.member.cluster.store.settled())
         monkeypatch.setattr(server, "COORDINATED", (kind,))
         monkeypatch.setattr(server.ConfigServer, "on_step_up", never_serve)
         old.cut_power()
 
         def drivers() -> list[SimNode]:
             return [
-                one
-                for one in trial.groups[CONFIG]
-                if one.is_on and one.member.sharding.service.running
+                one for one in trial.groups[CONFIG] if one.is_on and one.member.coordinators.running
             ]
 
         async def is_taken_up() -> bool:

@@ -17,10 +17,11 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.balancer.policy import Move, Placement, plan
-from psdb_configsvr.catalog import chunks, store
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore
 from psdb_configsvr.migration import coordinator
-from psdb_shardsvr.coordination.coordinator import locked
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.role import ReplicationRole
 
 ROUND_SECONDS: Final = 5.0
 BUSY_SECONDS: Final = 0.2
@@ -37,12 +38,13 @@ class Balancer:
 
     """
 
-    def __init__(self, member: Member) -> None:
-        self.member = member
+    def __init__(self, cluster: ClusterContext, role: ReplicationRole) -> None:
+        self.cluster = cluster
+        self._role = role
         self.rounds = 0
         self.in_round = False
         self.wake = asyncio.Event()
-        self.merged_at = member.world.clock.monotonic()
+        self.merged_at = cluster.store.world.clock.monotonic()
         self._placed: dict[str, Placement] = {}
 
     async def run(self) -> None:
@@ -50,12 +52,12 @@ class Balancer:
         while True:
             self.wake.clear()
             moved = 0
-            if self.member.is_primary and is_on(self.member):
+            if self._role.is_primary and is_on(self.cluster.store):
                 self.in_round = True
                 try:
                     moved = await self.round()
                 except MongoError as error:
-                    self.member.sharding.log.warning(21865, "Balancing failed", error=str(error))
+                    self.cluster.log.warning(21865, "Balancing failed", error=str(error))
                 finally:
                     self.in_round = False
             try:
@@ -66,19 +68,19 @@ class Balancer:
 
     async def round(self) -> int:
         """Do one round; return how many ranges moved."""
-        member = self.member
-        shards = store.shards(member)
-        collections = store.documents(member, "collections")
+        cluster = self.cluster
+        shards = cluster.store.shards()
+        collections = cluster.store.documents("collections")
         if len(shards) < 2 or not collections:
             return 0
         self.rounds += 1
-        sizes = await owned_sizes(member)
+        sizes = await owned_sizes(cluster)
         planned: list[Move] = []
         busy: set[str] = set()
         collections = [  # some may have changed meanwhile
             row
-            for row in store.documents(member, "collections")
-            if chunks.is_sharded(row) and store.find(member, store.COORDINATORS, row["_id"]) is None
+            for row in cluster.store.documents("collections")
+            if chunks.is_sharded(row) and cluster.store.find(COORDINATORS, row["_id"]) is None
         ]
         self._placed = {
             row["_id"]: self._placed[row["_id"]]
@@ -102,22 +104,24 @@ class Balancer:
     def _place(self, row: Document) -> Placement:
         """Return a collection's chunks; they are read again only when one has changed."""
         ns = row["_id"]
-        found = chunks.Map(self.member, row)
-        placed = self._placed[ns] = Placement(self.member, found, self._placed.get(ns))
+        found = chunks.Map(self.cluster.store, row)
+        placed = self._placed[ns] = Placement(self.cluster.store, found, self._placed.get(ns))
         return placed
 
     async def _move(self, ns: str, chunk: Document, donor: str, recipient: str) -> int:
         """Move a chunk, or as much of it as a chunk may hold; mark one that cannot move."""
-        member = self.member
-        found = chunks.map_of(member, ns)
-        size = chunks.chunk_bytes(member, found.row)
+        cluster = self.cluster
+        found = chunks.map_of(cluster.store, ns)
+        size = chunks.chunk_bytes(cluster.store, found.row)
         try:
-            high = await coordinator.cut_end(member, found, donor, chunk["min"], chunk["max"], size)
+            high = await coordinator.cut_end(
+                cluster, found, donor, chunk["min"], chunk["max"], size
+            )
             await coordinator.move(
-                member, ns, {"min": chunk["min"], "max": high}, recipient, bytes_max=2 * size
+                cluster, ns, {"min": chunk["min"], "max": high}, recipient, bytes_max=2 * size
             )
         except MongoError as error:
-            member.sharding.log.warning(
+            cluster.log.warning(
                 21872,
                 "Migration failed",
                 namespace=ns,
@@ -126,23 +130,23 @@ class Balancer:
                 error=str(error),
             )
             if error.code == Code.CHUNK_TOO_BIG:
-                await _mark_jumbo(member, ns, chunk)
+                await _mark_jumbo(cluster, ns, chunk)
             return 0
         return 1
 
     async def _merge(self, collections: list[Document]) -> None:
         """Merge what lies together, where that is on."""
-        member = self.member
-        now = member.world.clock.monotonic()
-        if now - self.merged_at < member.parameters["autoMergerIntervalSecs"]:
+        cluster = self.cluster
+        now = cluster.store.world.clock.monotonic()
+        if now - self.merged_at < cluster.parameters["autoMergerIntervalSecs"]:
             return
         self.merged_at = now
-        setting = store.find(member, "settings", "automerge")
+        setting = cluster.store.find("settings", "automerge")
         if setting is not None and not setting.get("enabled", True):
             return
         for row in collections:
             ns = row["_id"]
-            is_there = store.find(member, "collections", ns) == row
+            is_there = cluster.store.find("collections", ns) == row
             if row.get("enableAutoMerge") is False or not is_there:
                 continue
             seen = self._place(row)
@@ -150,23 +154,22 @@ class Balancer:
                 owned = [chunk for chunk in seen.chunks if chunk["shard"] == shard]
                 if not coordinator.runs_of(owned, seen.zones):
                     continue  # as nearly always; what changes meanwhile the next round sees
-                async with locked(member, ns):
-                    await store.ready(member, "chunks")
-                    if store.find(member, "collections", ns) is None:
+                async with cluster.coordinators.lock(ns):
+                    await cluster.store.ready("chunks")
+                    if cluster.store.find("collections", ns) is None:
                         break
-                    count = coordinator.merge_runs(member, ns, shard)
+                    count = coordinator.merge_runs(cluster.store, ns, shard)
                 if count:
-                    await store.note(member, "autoMerge", ns, {"shard": shard, "merged": count})
+                    await cluster.store.note("autoMerge", ns, {"shard": shard, "merged": count})
 
 
-async def _mark_jumbo(member: Member, ns: str, chunk: Document) -> None:
-    async with locked(member, ns):
-        await store.ready(member, "chunks")
-        current = store.find(member, "chunks", chunk["_id"])
+async def _mark_jumbo(cluster: ClusterContext, ns: str, chunk: Document) -> None:
+    async with cluster.coordinators.lock(ns):
+        await cluster.store.ready("chunks")
+        current = cluster.store.find("chunks", chunk["_id"])
         if current is not None:
-            version = chunks.map_of(member, ns).version
-            store.write(
-                member,
+            version = chunks.map_of(cluster.store, ns).version
+            cluster.store.write(
                 [
                     (
                         "chunks",
@@ -176,29 +179,29 @@ async def _mark_jumbo(member: Member, ns: str, chunk: Document) -> None:
                             "lastmod": Timestamp(version.time, version.inc + 1),
                         },
                     )
-                ],
+                ]
             )
 
 
-async def owned_sizes(member: Member) -> dict[str, dict[str, int]]:
+async def owned_sizes(cluster: ClusterContext) -> dict[str, dict[str, int]]:
     """Return by collection and shard how many bytes of documents it owns."""
     sizes: dict[str, dict[str, int]] = {}
-    for row in store.shards(member):
-        reply = await member.peers.peer(row["host"]).command("admin", {"_shardsvrOrphans": 1})
+    for row in cluster.store.shards():
+        reply = await cluster.peers.peer(row["host"]).command("admin", {"_shardsvrOrphans": 1})
         for part in reply["collections"]:
             sizes.setdefault(part["ns"], {})[row["_id"]] = int(part["ownedSizeBytes"])
     return sizes
 
 
-def is_on(member: Member) -> bool:
+def is_on(store: CatalogStore) -> bool:
     """Tell whether the balancer may work now: switched on, and within its window."""
-    setting = store.find(member, "settings", "balancer") or {}
+    setting = store.find("settings", "balancer") or {}
     if setting.get("stopped") or setting.get("mode", "full") == "off":
         return False
     window = setting.get("activeWindow")
     if not window:
         return True
-    now = int(member.world.clock.now_ms() // 60_000 % 1440)
+    now = int(store.world.clock.now_ms() // 60_000 % 1440)
     start, stop = (_minutes(window.get(side, "0:00")) for side in ("start", "stop"))
     return start <= now < stop if start <= stop else now >= start or now < stop
 

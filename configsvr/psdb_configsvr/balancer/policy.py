@@ -7,7 +7,7 @@ from typing import Final, TypeAlias
 
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, zones
-from psdb_shardsvr.member import Member
+from psdb_configsvr.catalog.store import CatalogStore
 
 _TOO_UNEVEN: Final = 3
 Move: TypeAlias = tuple[str, Document, str, str]
@@ -25,9 +25,11 @@ class Placement:
 
     """
 
-    def __init__(self, member: Member, found: chunks.Map, known: Placement | None = None) -> None:
+    def __init__(
+        self, store: CatalogStore, found: chunks.Map, known: Placement | None = None
+    ) -> None:
         self.found = found
-        self.zones = zones.Zones(member, found)
+        self.zones = zones.Zones(store, found)
         self.age = (found.row["timestamp"], found.version)
         self.chunks: list[Document] = (
             known.chunks if known is not None and known.age == self.age else found.chunks

@@ -18,8 +18,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
-from psdb_configsvr.catalog import store
-from psdb_shardsvr.member import Member
+from psdb_configsvr.catalog.store import CatalogStore, Changes
 
 CHUNK_BYTES_DEFAULT: Final = 128 * 2**20
 _HISTORY_MAX: Final = 5
@@ -40,8 +39,8 @@ class Map:
 
     """
 
-    def __init__(self, member: Member, row: Document) -> None:
-        self.member = member
+    def __init__(self, store: CatalogStore, row: Document) -> None:
+        self._store = store
         self.row = row
         self.ns: str = row["_id"]
         self.uuid = row["uuid"]
@@ -50,7 +49,7 @@ class Map:
     @property
     def chunk_bytes(self) -> int:
         """The size above which its chunks are cut when they move."""
-        return chunk_bytes(self.member, self.row)
+        return chunk_bytes(self._store, self.row)
 
     @property
     def chunks(self) -> list[Document]:
@@ -60,7 +59,7 @@ class Map:
     @property
     def owners(self) -> list[str]:
         """The shards that have chunks, by name."""
-        shards = [row["_id"] for row in store.shards(self.member)]
+        shards = [row["_id"] for row in self._store.shards()]
         return [shard for shard in shards if self.of_shard(shard, limit=1)]
 
     @property
@@ -71,13 +70,8 @@ class Map:
 
     def shard_version(self, shard: str) -> Timestamp:
         """Return the highest version of a shard's chunks, (0, 0) for a shard without."""
-        newest = store.ordered(
-            self.member,
-            "chunks",
-            "uuid_1_shard_1_lastmod_1",
-            [self.uuid, shard],
-            reverse=True,
-            limit=1,
+        newest = self._store.ordered(
+            "chunks", "uuid_1_shard_1_lastmod_1", [self.uuid, shard], reverse=True, limit=1
         )
         return newest[0]["lastmod"] if newest else Timestamp(0, 0)
 
@@ -88,7 +82,7 @@ class Map:
     def at(self, bound: Document) -> Document:
         """Return the chunk that holds a bound (the last one for the end of all)."""
         self.key(bound)  # sees that the fields are those of the shard key
-        exact = store.ordered(self.member, "chunks", _BY_BOUNDS, [self.uuid, bound], limit=1)
+        exact = self._store.ordered("chunks", _BY_BOUNDS, [self.uuid, bound], limit=1)
         return exact[0] if exact else self.below(bound)
 
     def below(self, bound: Document) -> Document:
@@ -119,8 +113,8 @@ class Map:
 
     def of_shard(self, shard: str, *, limit: int = 10_000_000) -> list[Document]:
         """Return a shard's chunks, by bounds."""
-        return store.ordered(
-            self.member, "chunks", "uuid_1_shard_1_min_1", [self.uuid, shard], limit=limit
+        return self._store.ordered(
+            "chunks", "uuid_1_shard_1_min_1", [self.uuid, shard], limit=limit
         )
 
     def _ordered(
@@ -132,8 +126,8 @@ class Map:
         reverse: bool = False,
         limit: int = 10_000_000,
     ) -> list[Document]:
-        return store.ordered(
-            self.member, "chunks", index, [self.uuid], low, high, reverse=reverse, limit=limit
+        return self._store.ordered(
+            "chunks", index, [self.uuid], low, high, reverse=reverse, limit=limit
         )
 
     def ownership(self, shard: str) -> Document:
@@ -172,12 +166,12 @@ class Map:
         } | ({} if is_sharded(self.row) else {"unsplittable": True})
 
 
-def map_of(member: Member, ns: str) -> Map:
+def map_of(store: CatalogStore, ns: str) -> Map:
     """Return a collection's chunks; 118 NamespaceNotSharded when there are none."""
-    row = store.find(member, "collections", ns)
+    row = store.find("collections", ns)
     if row is None or not is_sharded(row):
         raise _not_sharded(ns)
-    return Map(member, row)
+    return Map(store, row)
 
 
 def is_sharded(row: Document | None) -> bool:
@@ -185,12 +179,12 @@ def is_sharded(row: Document | None) -> bool:
     return row is not None and not row.get("unsplittable")
 
 
-def new_epoch(member: Member) -> Document:
+def new_epoch(store: CatalogStore) -> Document:
     """Return the fields of a collection's row that make all earlier versions stale."""
     return {
-        "lastmodEpoch": member.world.random.object_id(),
-        "lastmod": DatetimeMS(member.world.clock.now_ms()),
-        "timestamp": member.clock.tick(),
+        "lastmodEpoch": store.world.random.object_id(),
+        "lastmod": DatetimeMS(store.world.clock.now_ms()),
+        "timestamp": store.clock.tick(),
     }
 
 
@@ -213,7 +207,7 @@ def check_may_migrate(row: Document) -> None:
 
 
 def make_chunk(
-    member: Member,
+    store: CatalogStore,
     uuid: Binary,
     low: Document,
     high: Document,
@@ -223,7 +217,7 @@ def make_chunk(
 ) -> Document:
     """Make a chunk's document."""
     return {
-        "_id": member.world.random.object_id(),
+        "_id": store.world.random.object_id(),
         "lastmod": version,
         "uuid": uuid,
         "min": low,
@@ -234,14 +228,14 @@ def make_chunk(
     }
 
 
-def split(member: Member, found: Map, chunk: Document, points: list[Document]) -> None:
+def split(store: CatalogStore, found: Map, chunk: Document, points: list[Document]) -> None:
     """Cut a chunk at points within, without an await (`store.ready` comes first)."""
     bounds = [chunk["min"], *points, chunk["max"]]
     keys = [found.key(bound) for bound in bounds]
     if any(low >= high for low, high in pairwise(keys)):
         raise MongoError(Code.INVALID_OPTIONS, "the split points are not within the chunk's bounds")
     major, minor = found.version.time, found.version.inc
-    changes: store.Changes = []
+    changes: Changes = []
     for at, (low, high) in enumerate(pairwise(bounds)):
         minor += 1
         part: Document = {
@@ -251,12 +245,12 @@ def split(member: Member, found: Map, chunk: Document, points: list[Document]) -
             "lastmod": Timestamp(major, minor),
         }
         if at:
-            part["_id"] = member.world.random.object_id()
+            part["_id"] = store.world.random.object_id()
         changes.append(("chunks", part))
-    store.write(member, changes)
+    store.write(changes)
 
 
-def merge(member: Member, found: Map, parts: list[Document]) -> None:
+def merge(store: CatalogStore, found: Map, parts: list[Document]) -> None:
     """Make one chunk of neighbours on one shard, without an await."""
     version = found.version
     since = max(part.get("onCurrentShardSince", Timestamp(0, 0)) for part in parts)
@@ -267,11 +261,11 @@ def merge(member: Member, found: Map, parts: list[Document]) -> None:
         "onCurrentShardSince": since,
         "history": [{"validAfter": since, "shard": parts[0]["shard"]}],
     }
-    store.write(member, [("chunks", whole)], [("chunks", part["_id"]) for part in parts[1:]])
+    store.write([("chunks", whole)], [("chunks", part["_id"]) for part in parts[1:]])
 
 
 def hand_over(
-    member: Member, found: Map, bounds: Document, donor: str, recipient: str, more: store.Changes
+    store: CatalogStore, found: Map, bounds: Document, donor: str, recipient: str, more: Changes
 ) -> None:
     """Give a range of a chunk to another shard, with `more` in the same entry.
 
@@ -286,7 +280,7 @@ def hand_over(
             f"the range to be moved of {found.ns} is not within one chunk of shard {donor}",
         )
     major = found.version.time + 1
-    since = member.clock.tick()
+    since = store.clock.tick()
     history = [{"validAfter": since, "shard": recipient}, *chunk.get("history", [])]
     moved: Document = {
         **{name: value for name, value in chunk.items() if name != "jumbo"},
@@ -297,16 +291,16 @@ def hand_over(
         "onCurrentShardSince": since,
         "history": history[:_HISTORY_MAX],
     }
-    rest = _left_over(member, found, chunk, bounds, major)
+    rest = _left_over(store, found, chunk, bounds, major)
     if not rest:
         others = [c for c in found.of_shard(donor, limit=2) if c["_id"] != chunk["_id"]]
         rest = [{**other, "lastmod": Timestamp(major, 1)} for other in others[:1]]
-    changes: store.Changes = [("chunks", moved), *(("chunks", part) for part in rest), *more]
-    store.write(member, changes)
+    changes: Changes = [("chunks", moved), *(("chunks", part) for part in rest), *more]
+    store.write(changes)
 
 
 def _left_over(
-    member: Member, found: Map, chunk: Document, bounds: Document, major: int
+    store: CatalogStore, found: Map, chunk: Document, bounds: Document, major: int
 ) -> list[Document]:
     """Return the parts of a chunk on both sides of a range that leaves it."""
     parts: list[Document] = []
@@ -315,7 +309,7 @@ def _left_over(
             parts.append(
                 {
                     **chunk,
-                    "_id": member.world.random.object_id(),
+                    "_id": store.world.random.object_id(),
                     "min": low,
                     "max": high,
                     "lastmod": Timestamp(major, len(parts) + 1),
@@ -324,11 +318,11 @@ def _left_over(
     return parts
 
 
-def chunk_bytes(member: Member, row: Document | None = None) -> int:
+def chunk_bytes(store: CatalogStore, row: Document | None = None) -> int:
     """Return the size above which a chunk is cut when it moves: the collection's or the setting."""
     own: Any = None if row is None else row.get("maxChunkSizeBytes")
     if own:
         return int(own)
-    setting = store.find(member, "settings", "chunksize")
+    setting = store.find("settings", "chunksize")
     value = 0 if setting is None else setting.get("value", 0)
     return int(value * 2**20) if value else CHUNK_BYTES_DEFAULT

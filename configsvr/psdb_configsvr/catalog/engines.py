@@ -6,9 +6,10 @@ from typing import Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog import store
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import CatalogStore
 from psdb_server.auth.client_login import client_host
-from psdb_shardsvr.member import Member
+from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_wire.connectors import Peer, addresses
 
 LOGINS: Final = "system.shardLogins"
@@ -25,15 +26,15 @@ def login_of(args: Document) -> Document:
     return {name: args[name] for name in ("user", "pwd", "authSource") if name in args}
 
 
-async def recognise(member: Member, host: str, args: Document) -> Document | None:
+async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document | None:
     """Return what engine is at a host; None for PSDB, unless it is to be used as a stranger."""
     login = login_of(args)
     is_stranger = bool(args.get("foreign") or login)
     failure = ""
     for address in addresses(host):
-        if member.peers.connect is None or address.endswith(":0"):
+        if peers.connect is None or address.endswith(":0"):
             return None
-        probe = member.peers.connect(client_host(address, login))
+        probe = peers.connect(client_host(address, login))
         try:
             build = await probe.command("admin", {"buildInfo": 1})
             hello = await probe.command("admin", {"isMaster": 1})
@@ -58,40 +59,36 @@ async def recognise(member: Member, host: str, args: Document) -> Document | Non
     return None
 
 
-async def keep_login(member: Member, host: str, login: Document) -> None:
+async def keep_login(store: CatalogStore, host: str, login: Document) -> None:
     """Store the login to a host, apart from the rows that everybody may list."""
-    await member.catalog.create_quietly("config", LOGINS, {})
-    await store.ready(member, LOGINS)
-    store.write(member, [(LOGINS, {"_id": host, "login": login})])
+    await store.catalog.create_quietly("config", LOGINS, {})
+    await store.ready(LOGINS)
+    store.write([(LOGINS, {"_id": host, "login": login})])
 
 
-def is_foreign(member: Member, shard: str) -> bool:
+def is_foreign(store: CatalogStore, shard: str) -> bool:
     """Tell whether a shard is another engine."""
-    return "engine" in (store.find(member, "shards", shard) or {})
+    return "engine" in (store.find("shards", shard) or {})
 
 
-def _host(member: Member, row: Document) -> str:
+def _host(store: CatalogStore, row: Document) -> str:
     if "engine" not in row:
         return str(row["host"])
-    kept = store.find(member, LOGINS, row["host"]) or {}
+    kept = store.find(LOGINS, row["host"]) or {}
     return client_host(row["host"], kept.get("login", {}))
 
 
-def way_to(member: Member, row: Document) -> Peer:
+def way_to(cluster: ClusterContext, row: Document) -> Peer:
     """Return the way to a shard of either kind."""
-    return member.peers.peer(_host(member, row))
+    return cluster.peers.peer(_host(cluster.store, row))
 
 
-def for_routers(member: Member) -> Document:
+def for_routers(store: CatalogStore) -> Document:
     """Return how the other engines are reached, and which databases are or were there."""
-    hosts = {
-        row["_id"]: _host(member, row)
-        for row in store.unordered(member, "shards")
-        if "engine" in row
-    }
-    databases = store.unordered(member, "databases") if hosts else []
+    hosts = {row["_id"]: _host(store, row) for row in store.unordered("shards") if "engine" in row}
+    databases = store.unordered("databases") if hosts else []
     return {
         "hosts": hosts,
         "away": {row["_id"]: row["primary"] for row in databases if row["primary"] in hosts},
-        "returned": {row["_id"]: row["token"] for row in store.unordered(member, RETURNED)},
+        "returned": {row["_id"]: row["token"] for row in store.unordered(RETURNED)},
     }

@@ -11,8 +11,9 @@ from typing import Final
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog import store
-from psdb_shardsvr.member import Member
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_shardsvr.core.role import ReplicationRole
 from psdb_wire.connectors import addresses, is_same_set, set_name
 
 LOOK_SECONDS: Final = 1.0
@@ -28,39 +29,39 @@ def is_named(row: Document, name: str) -> bool:
     return name.lower() in addresses(host)
 
 
-async def follow(member: Member) -> None:
+async def follow(cluster: ClusterContext, role: ReplicationRole) -> None:
     """Write down each change of a shard's set, for ever."""
     while True:
         await asyncio.sleep(LOOK_SECONDS)
-        if not member.is_primary:
+        if not role.is_primary:
             continue
         try:
-            await _look(member)
+            await _look(cluster)
         except MongoError as error:
-            member.sharding.log.warning(
+            cluster.log.warning(
                 471694, "The hosts of a shard could not be written down", error=str(error)
             )
 
 
-async def _look(member: Member) -> None:
-    changed = [row["_id"] for row in store.shards(member) if _news(member, row)]
+async def _look(cluster: ClusterContext) -> None:
+    changed = [row["_id"] for row in cluster.store.shards() if _news(cluster.peers, row)]
     if not changed:
         return
-    await store.ready(member, "shards")
+    await cluster.store.ready("shards")
     for name in changed:
-        row = store.find(member, "shards", name)
-        host = None if row is None else _news(member, row)
+        row = cluster.store.find("shards", name)
+        host = None if row is None else _news(cluster.peers, row)
         if row is None or host is None:
             continue
-        store.write(member, [("shards", {**row, "host": host})])
-        member.sharding.log.info(
+        cluster.store.write([("shards", {**row, "host": host})])
+        cluster.log.info(
             471693, "Updating the shard registry with confirmed replica set", connectionString=host
         )
 
 
-def _news(member: Member, row: Document) -> str | None:
+def _news(peers: ClusterPeers, row: Document) -> str | None:
     """Return a shard's host when its set has other members than its row says."""
     if not set_name(row["host"]):
         return None
-    host: str | None = member.peers.peer(row["host"]).follow()
+    host: str | None = peers.peer(row["host"]).follow()
     return None if host is None or is_same_set(host, row["host"]) else host

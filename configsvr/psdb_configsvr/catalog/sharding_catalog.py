@@ -9,43 +9,29 @@ from __future__ import annotations
 from typing import Final
 
 from bson.binary import Binary
-from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name
 from psdb_base.values import Document
-from psdb_configsvr.catalog import engines, key_analysis, store
-from psdb_server.arguments.fields import Field
-from psdb_server.auth.client_login import client_host
-from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.commands.coordinated import detached
-from psdb_shardsvr.member import Member
+from psdb_configsvr.catalog.store import CatalogStore
 from psdb_wire.connectors import addresses, set_name
 
 CONFIG_SHARD: Final = "config"
-_INTERNAL: Final = ("admin", "config", "local")
+INTERNAL_DATABASES: Final = ("admin", "config", "local")
 
 
-async def ensure_version(member: Member) -> None:
+async def ensure_version(store: CatalogStore) -> None:
     """Write `config.version` with a fresh cluster id, once in a cluster's life."""
-    await store.ready(member, "version")
-    if store.find(member, "version", 1) is None:
-        cluster = {"_id": 1, "clusterId": member.world.random.object_id()}
-        store.write(member, [("version", cluster)])
-        await member.engine.committed(member.engine.log_end)
+    await store.ready("version")
+    if store.find("version", 1) is None:
+        row = {"_id": 1, "clusterId": store.world.random.object_id()}
+        store.write([("version", row)])
+        await store.storage.engine.committed(store.storage.engine.log_end)
 
 
-async def register_shard(request: Request[Member]) -> Reply:
-    """Register a shard under a name; adding the same one again changes nothing."""
-    member = request.node
-    name = await _register(member, request.args["host"], request.args.get("name"))
-    return {"shardAdded": name}
-
-
-def _existing(member: Member, host: str, name: str | None) -> Document | None:
+def existing_shard(store: CatalogStore, host: str, name: str | None) -> Document | None:
     """Return the row of a shard that is there already; 20 when it has another name."""
-    for row in store.documents(member, "shards"):
+    for row in store.documents("shards"):
         known: str = row["host"]
         same = set_name(host) and set_name(host) == set_name(known)
         if not same and host != known:
@@ -59,9 +45,9 @@ def _existing(member: Member, host: str, name: str | None) -> Document | None:
     return None
 
 
-def _check_strange(member: Member, host: str) -> None:
+def check_strange(store: CatalogStore, host: str) -> None:
     """See that no server of a new shard is of another one."""
-    for row in store.documents(member, "shards"):
+    for row in store.documents("shards"):
         for one in addresses(host):
             # Port 0 is no address: all servers within one process are there.
             if one in addresses(row["host"]) and not one.endswith(":0"):
@@ -72,14 +58,14 @@ def _check_strange(member: Member, host: str) -> None:
                 )
 
 
-async def _register(
-    member: Member, host: str, name: str | None, engine: Document | None = None
+async def register(
+    store: CatalogStore, host: str, name: str | None, engine: Document | None = None
 ) -> str:
-    await store.ready(member, "shards")
-    existing = _existing(member, host, name)
+    await store.ready("shards")
+    existing = existing_shard(store, host, name)
     if existing is not None:
         return str(existing["_id"])
-    taken = {row["_id"] for row in store.documents(member, "shards")}
+    taken = {row["_id"] for row in store.documents("shards")}
     if name is None:
         wanted = [set_name(host)] if set_name(host) else []
         wanted += [f"shard{i:04d}" for i in range(10_000)]
@@ -87,7 +73,6 @@ async def _register(
     elif name in taken:
         raise MongoError(Code.ILLEGAL_OPERATION, f"A shard named {name} already exists")
     store.write(
-        member,
         [
             (
                 "shards",
@@ -95,105 +80,19 @@ async def _register(
                     "_id": name,
                     "host": host,
                     "state": 1,
-                    "topologyTime": member.clock.tick(),
+                    "topologyTime": store.clock.tick(),
                     **({} if engine is None else {"engine": engine}),
                 },
             )
-        ],
+        ]
     )
     return name
 
 
-async def add_shard(request: Request[Member]) -> Reply:
-    """`addShard`: take a server in as a shard, with the databases it has."""
-    member, args = request.node, request.args
-    host, name = str(request.target), args.get("name")
-    if "maxSize" in args:
-        raise MongoError(40415, "BSON field 'addShard.maxSize' is an unknown field.")
-    if name == CONFIG_SHARD:
-        raise MongoError(
-            Code.BAD_VALUE, "use of shard replica set with name 'config' is not allowed"
-        )
-    if not host or not all(addresses(host)):
-        raise MongoError(Code.FAILED_TO_PARSE, f"'{host}' names no host of a shard")
-    is_new = _existing(member, host, name) is None
-    engine, login = await engines.recognise(member, host, args), engines.login_of(args)
-    peer = member.peers.peer(host if engine is None else client_host(host, login))
-    try:
-        hello = await peer.command("admin", {"hello": 1})
-        listed = await peer.command("admin", {"listDatabases": 1, "nameOnly": True})
-    except MongoError as error:
-        raise MongoError(
-            Code.OPERATION_FAILED, f"Could not connect to shard {host} :: caused by :: {error}"
-        ) from error
-    _check_server(host, hello)
-    names = [row["name"] for row in listed["databases"] if row["name"] not in _INTERNAL]
-    if is_new:
-        _check_strange(member, host)
-        _check_databases(member, host, names)
-    if engine is None:
-        added = await _register(member, peer.follow() or host, name)
-        await peer.command(
-            "admin",
-            {
-                "_shardsvrSetIdentity": 1,
-                "shardName": added,
-                "configsvrConnectionString": own_host(member, args.get("configdb")),
-            },
-        )
-    else:
-        await engines.keep_login(member, host, login)
-        added = await _register(member, host, name, engine)
-    if is_new:
-        for database in names:
-            await _create_database(member, database, added)
-        await store.note(member, "addShard", "", {"name": added, "host": host})
-    return {"shardAdded": added}
-
-
-async def become_shard(request: Request[Member]) -> Reply:
-    """`transitionFromDedicatedConfigServer`: the config servers hold users' data too."""
-    member = request.node
-    host = own_host(member, request.args.get("configdb"))
-    await member.peers.peer(host).command(
-        "admin",
-        {"_shardsvrSetIdentity": 1, "shardName": CONFIG_SHARD, "configsvrConnectionString": host},
-    )
-    await _register(member, host, CONFIG_SHARD)
-    await store.note(member, "addShard", "", {"name": CONFIG_SHARD, "host": host})
-    return {}
-
-
-def _check_server(host: str, hello: Document) -> None:
-    """See that a server can be a shard, and that all of `host` is of one set."""
-    name, actual = set_name(host), hello.get("setName")
-    problem = None
-    if hello.get("msg") == "isdbgrid":
-        raise MongoError(Code.ILLEGAL_OPERATION, f"{host} is a router, not a shard")
-    if actual and not name:
-        problem = (
-            f"host is part of set {actual}; use replica set url format <setname>/<server1>,"
-            "<server2>, ..."
-        )
-    elif name and actual and name != actual:
-        problem = (
-            f"the provided connection string ({host}) does not match the actual set name {actual}"
-        )
-    elif name and actual:
-        known = {one.lower() for key in ("hosts", "passives") for one in hello.get(key, ())}
-        strange = [one for one in addresses(host) if one not in known]
-        if strange:
-            problem = (
-                f"in seed list {host}, host {strange[0]} does not belong to replica set {name}"
-            )
-    if problem is not None:
-        raise MongoError(Code.OPERATION_FAILED, problem)
-
-
-def _check_databases(member: Member, host: str, names: list[str]) -> None:
+def check_databases(store: CatalogStore, host: str, names: list[str]) -> None:
     """See that none of a new shard's databases is in the cluster already."""
     for database in names:
-        row = store.find(member, "databases", database)
+        row = store.find("databases", database)
         if row is not None:
             raise MongoError(
                 Code.OPERATION_FAILED,
@@ -202,45 +101,13 @@ def _check_databases(member: Member, host: str, names: list[str]) -> None:
             )
 
 
-def own_host(member: Member, told: str | None = None) -> str:
-    """Return where the config servers are reached; `told` is what a router was started with."""
-    replica_set = member.replica_set
-    if replica_set is not None and replica_set.config is not None:
-        hosts = [row.host for row in replica_set.config.members if not row.hidden]
-        return f"{replica_set.name}/{','.join(hosts)}"
-    return told or member.identity.config_host or member.host
-
-
-async def get_shards(request: Request[Member]) -> Reply:
-    """Return all shards, and up to where change streams lack the events of those removed."""
-    member = request.node
-    removed = [str(row["lastEvent"]) for row in store.unordered(member, "removedShards")]
-    return {
-        "shards": store.documents(member, "shards"),
-        "lostUpTo": max(removed, default=""),
-        "foreign": engines.for_routers(member),
-    }
-
-
-async def get_database(request: Request[Member]) -> Reply:
-    """Return a database's primary shard; with `create` choose one when there is none."""
-    member = request.node
-    name = request.args["database"]
-    check_database_name(name)
-    row = store.find(member, "databases", name)
-    if row is None and request.args.get("create"):
-        async with member.fsync_lock.passage(request.op):
-            row = await _create_database(member, name, request.args.get("primaryShard"))
-    return {"database": row}
-
-
-async def database(member: Member, name: str, primary: str | None) -> Document:
+async def database(store: CatalogStore, name: str, primary: str | None) -> Document:
     """Return a database's row; a database that is not there is created."""
-    row = store.find(member, "databases", name)
-    if primary is not None and store.find(member, "shards", primary) is None:
+    row = store.find("databases", name)
+    if primary is not None and store.find("shards", primary) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {primary} not found")
     if row is None:
-        row = await _create_database(member, name, primary)
+        row = await create_database(store, name, primary)
     elif primary is not None and row["primary"] != primary:
         raise MongoError(
             Code.NAMESPACE_EXISTS,
@@ -249,12 +116,12 @@ async def database(member: Member, name: str, primary: str | None) -> Document:
     return row
 
 
-async def _create_database(member: Member, name: str, primary: str | None) -> Document:
+async def create_database(store: CatalogStore, name: str, primary: str | None) -> Document:
     """Give a new database a primary shard: the one with the fewest databases."""
-    if name in _INTERNAL:
+    if name in INTERNAL_DATABASES:
         raise MongoError(Code.INVALID_OPTIONS, f"Cannot manually create database '{name}'")
-    await store.ready(member, "databases")
-    existing = store.documents(member, "databases")
+    await store.ready("databases")
+    existing = store.documents("databases")
     for row in existing:
         if row["_id"] == name:
             return row  # another client was first
@@ -264,7 +131,7 @@ async def _create_database(member: Member, name: str, primary: str | None) -> Do
                 f"db already exists with different case already have: [{row['_id']}] trying to "
                 f"create [{name}]",
             )
-    rows = store.shards(member) if primary is None else store.documents(member, "shards")
+    rows = store.shards() if primary is None else store.documents("shards")
     shards = [shard["_id"] for shard in rows if not shard.get("draining")]
     if not shards:
         raise MongoError(Code.SHARD_NOT_FOUND, "No non-draining shard found")
@@ -276,115 +143,15 @@ async def _create_database(member: Member, name: str, primary: str | None) -> Do
         primary = min(shards, key=lambda shard: load[shard])
     elif primary not in shards:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {primary} not found")
-    timestamp: Timestamp = member.clock.tick()
+    timestamp: Timestamp = store.clock.tick()
     row = {
         "_id": name,
         "primary": primary,
         "version": {
-            "uuid": Binary(member.world.random.uuid(), 4),
+            "uuid": Binary(store.world.random.uuid(), 4),
             "timestamp": timestamp,
             "lastMod": 1,
         },
     }
-    store.write(member, [("databases", row)])
+    store.write([("databases", row)])
     return row
-
-
-async def list_databases(request: Request[Member]) -> Reply:
-    """Return the rows of `config.databases`."""
-    return {"databases": store.documents(request.node, "databases")}
-
-
-async def report_router(request: Request[Member]) -> Reply:
-    """Note a router's ping in `config.mongos`."""
-    member = request.node
-    await store.ready(member, "mongos")
-    store.write(
-        member,
-        [
-            (
-                "mongos",
-                {
-                    "_id": request.args["id"],
-                    "advisoryHostFQDNs": [],
-                    "created": request.args["created"],
-                    "mongoVersion": request.args["mongoVersion"],
-                    "ping": request.args["ping"],
-                    "up": Int64(request.args["up"]),
-                    "waiting": True,
-                },
-            )
-        ],
-    )
-    return {"analyzers": key_analysis.analyzers(member)}
-
-
-COMMANDS = (
-    Command(
-        "_configsvrAddShard",
-        register_shard,
-        (Field("host", "string", required=True), Field("name", "string")),
-        admin_only=True,
-        writes=True,
-        help="Internal: register a shard.",
-    ),
-    Command(
-        "_configsvrGetDatabase",
-        get_database,
-        (
-            Field("database", "string", required=True),
-            Field("create", "bool"),
-            Field("primaryShard", "string"),
-        ),
-        admin_only=True,
-        writes=True,
-        passes_lock=True,
-        help="Internal: a database's primary shard.",
-    ),
-    Command("_configsvrGetShards", get_shards, admin_only=True, help="Internal: all shards."),
-    Command(
-        "_configsvrListDatabases", list_databases, admin_only=True, help="Internal: all databases."
-    ),
-    Command(
-        "_configsvrReportRouter",
-        report_router,
-        (
-            Field("id", "string", required=True),
-            Field("created", "any", required=True),
-            Field("mongoVersion", "string", required=True),
-            Field("ping", "any", required=True),
-            Field("up", "int", required=True),
-        ),
-        admin_only=True,
-        writes=True,
-        help="Internal: a router says that it lives.",
-    ),
-    Command(
-        "addShard",
-        detached(add_shard),
-        (
-            Field("name", "string"),
-            Field("maxSize", "number"),
-            Field("configdb", "string"),
-            Field("foreign", "bool"),
-            Field("user", "string"),
-            Field("pwd", "string"),
-            Field("authSource", "string"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Register a shard.",
-    ),
-    Command(
-        "transitionFromDedicatedConfigServer",
-        detached(become_shard),
-        (Field("configdb", "string"),),
-        target="any",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Make the config servers a shard.",
-    ),
-)

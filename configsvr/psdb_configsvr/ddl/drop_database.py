@@ -18,7 +18,9 @@ from typing import Any
 from bson.binary import Binary
 
 from psdb_base.values import Document
-from psdb_configsvr.catalog import engines, routing, store
+from psdb_configsvr.catalog import engines, routing
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore
 from psdb_configsvr.ddl.drop_collection import DROP
 from psdb_configsvr.foreign import leases
 from psdb_configsvr.shards.participants import (
@@ -28,111 +30,90 @@ from psdb_configsvr.shards.participants import (
     shard_row,
     unblock,
 )
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.member import Member
 
 
-async def drop_database(request: Request[Member]) -> Reply:
-    """Drop a database with all its collections on all shards; tells whether it was there."""
-    document = {"_id": request.args["database"]}
-    return {"existed": True, **await carry_out(request, DROP_DATABASE, document)}
-
-
-async def _begin(change: Coordinator) -> bool:
+async def _begin(change: Coordinator[ClusterContext]) -> bool:
     """Write down that a database is to go; False when it is not there."""
-    member, db = change.member, change.ns
-    await store.ready(member, "tags", store.COORDINATORS)
-    if store.find(member, "databases", db) is None:
-        zones = _zones_of(member, db)
+    cluster, db = change.context, change.ns
+    await cluster.store.ready("tags", COORDINATORS)
+    if cluster.store.find("databases", db) is None:
+        zones = _zones_of(cluster.store, db)
         if zones:
-            store.write(member, [], zones)
-            await store.settled(member)
+            cluster.store.write([], zones)
+            await cluster.store.settled()
         change.tell({"existed": False})
         return False
-    change.begin_with(id=Binary(member.world.random.uuid(), 4))
-    await store.settled(member)
-    await store.note(member, "dropDatabase.start", db, {})
+    change.begin_with(id=Binary(cluster.store.world.random.uuid(), 4))
+    await cluster.store.settled()
+    await cluster.store.note("dropDatabase.start", db, {})
     return True
 
 
-def _zones_of(member: Member, db: str) -> list[tuple[str, Any]]:
+def _zones_of(store: CatalogStore, db: str) -> list[tuple[str, Any]]:
     return [
         ("tags", tag["_id"])
-        for tag in store.unordered(member, "tags")
+        for tag in store.unordered("tags")
         if split_namespace(tag["ns"])[0] == db
     ]
 
 
-async def _drop(change: Coordinator) -> None:
-    member, db = change.member, change.ns
+async def _drop(change: Coordinator[ClusterContext]) -> None:
+    cluster, db = change.context, change.ns
     await _drop_sharded(change)
-    known = store.find(member, "databases", db)
+    known = cluster.store.find("databases", db)
     primary = None if known is None else known["primary"]
     part: Document = {"_shardsvrDropDatabasePart": 1, "database": db, "id": change.document["id"]}
-    for shard in store.shards(member):
+    for shard in cluster.store.shards():
         if shard["_id"] != primary:
-            await command_on(member, shard["_id"], part)
-    if primary is not None and engines.is_foreign(member, primary):
-        async with leases.sealed(member, db):
+            await command_on(cluster, shard["_id"], part)
+    if primary is not None and engines.is_foreign(cluster.store, primary):
+        async with leases.sealed(cluster, db):
             identifier = await change.new_attempt()
-            way = engines.way_to(member, shard_row(member, primary, any_engine=True))
+            way = engines.way_to(cluster, shard_row(cluster.store, primary, any_engine=True))
             await way.command(db, {"dropDatabase": 1})
             await _commit(change, identifier)
     else:
         identifier = await block(change, [] if primary is None else [primary])
         if primary is not None:
-            await command_on(member, primary, part)
+            await command_on(cluster, primary, part)
         await _commit(change, identifier)
         await unblock(change)
-    await store.note(member, "dropDatabase", db, {})
+    await cluster.store.note("dropDatabase", db, {})
 
 
-async def _drop_sharded(change: Coordinator) -> None:
+async def _drop_sharded(change: Coordinator[ClusterContext]) -> None:
     """Drop the sharded collections, those too whose drop has begun before."""
-    member = change.member
-    names = [row["_id"] for row in store.documents(member, "collections")]
-    names += [row["_id"] for row in store.documents(member, store.COORDINATORS) if DROP.has(row)]
+    cluster = change.context
+    names = [row["_id"] for row in cluster.store.documents("collections")]
+    names += [row["_id"] for row in cluster.store.documents(COORDINATORS) if DROP.has(row)]
     for ns in names:
         if split_namespace(ns)[0] == change.ns:
-            await member.sharding.service.carry_out(DROP, {"_id": ns})
+            await cluster.coordinators.carry_out(DROP, cluster, {"_id": ns})
 
 
-async def _commit(change: Coordinator, identifier: Binary) -> None:
+async def _commit(change: Coordinator[ClusterContext], identifier: Binary) -> None:
     """End the drop in one entry."""
-    member, db = change.member, change.ns
-    await store.ready(member, "databases", "tags", routing.OUTCOMES)
-    check_not_fenced(member, identifier)
+    cluster, db = change.context, change.ns
+    await cluster.store.ready("databases", "tags", routing.OUTCOMES)
+    check_not_fenced(cluster.store, identifier)
     change.end_phase(
         [
-            (routing.OUTCOMES, routing.outcome_row(member, one, "committed", db))
+            (routing.OUTCOMES, routing.outcome_row(cluster.store, one, "committed", db))
             for one in (change.document["id"], identifier)
         ],
-        [("databases", db), *_zones_of(member, db)],
+        [("databases", db), *_zones_of(cluster.store, db)],
     )
-    await store.settled(member)
+    await cluster.store.settled()
 
 
 DROP_DATABASE = Kind(
     "dropDatabase",
     "DropDatabaseCoordinator",
-    store.COORDINATORS,
+    COORDINATORS,
     (Phase("drop", _drop, undo=unblock),),
     begin=_begin,
     locks=lambda document: (document["_id"],),
     late="is dropped, but not on all shards yet",
-)
-
-COMMANDS = (
-    Command(
-        "_configsvrDropDatabase",
-        drop_database,
-        (Field("database", "string", required=True),),
-        admin_only=True,
-        writes=True,
-        help="Internal: drop a database on all shards.",
-    ),
 )

@@ -11,41 +11,22 @@ from typing import Any
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern, check_pattern
+from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
-from psdb_configsvr.catalog import chunks, routing, store, zones
+from psdb_configsvr.catalog import chunks, routing, zones
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS, Changes
 from psdb_configsvr.shard_keys import time_series
 from psdb_configsvr.shard_keys.key_indexes import usable_index
 from psdb_configsvr.shards.participants import block, check_not_fenced, command_on, unblock
 from psdb_query.describe import text_of
-from psdb_server.arguments.fields import Field
-from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.member import Member
 
 
-async def refine(request: Request[Member]) -> Reply:
-    """`refineCollectionShardKey`."""
-    ns, args = str(request.target), request.args
-    split_namespace(ns)
-    check_pattern(args["key"])
-    return await carry_out(
-        request,
-        REFINE,
-        {
-            "_id": ns,
-            "key": args["key"],
-            "enforceUniquenessCheck": bool(args.get("enforceUniquenessCheck", True)),
-        },
-    )
-
-
-async def _is_new(change: Coordinator) -> bool:
+async def _is_new(change: Coordinator[ClusterContext]) -> bool:
     """See that the key goes on with the present one, and that every shard has an index for it."""
-    member, ns = change.member, change.ns
-    pattern, found = KeyPattern(change.document["key"]), chunks.map_of(member, ns)
+    cluster, ns = change.context, change.ns
+    pattern, found = KeyPattern(change.document["key"]), chunks.map_of(cluster.store, ns)
     if pattern.names == found.pattern.names:
         return False
     if list(pattern.spec.items())[: len(found.pattern.names)] != list(found.pattern.spec.items()):
@@ -57,26 +38,26 @@ async def _is_new(change: Coordinator) -> bool:
     time_series.check_key(pattern, found.row.get("timeseriesFields"))
     checked = found.row["unique"] and change.document["enforceUniquenessCheck"]
     for shard in found.owners:
-        part = await command_on(member, shard, {"_shardsvrDescribePart": 1, "ns": ns})
+        part = await command_on(cluster, shard, {"_shardsvrDescribePart": 1, "ns": ns})
         if not usable_index(ns, pattern, part, unique=checked):
             raise MongoError(
                 Code.INVALID_OPTIONS,
                 "Please create an index that starts with the proposed shard key before "
                 "refining the shard key of the collection",
             )
-        await command_on(member, shard, {"cleanupOrphaned": ns})
+        await command_on(cluster, shard, {"cleanupOrphaned": ns})
     return True
 
 
-async def _commit(change: Coordinator) -> None:
-    member, ns, pattern = change.member, change.ns, KeyPattern(change.document["key"])
-    identifier = await block(change, chunks.map_of(member, ns).owners)
-    await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
-    check_not_fenced(member, identifier)
-    found = chunks.map_of(member, ns)
-    changes: store.Changes = [
-        ("collections", {**found.row, "key": pattern.spec, **chunks.new_epoch(member)}),
-        (routing.OUTCOMES, routing.outcome_row(member, identifier, "committed", ns)),
+async def _commit(change: Coordinator[ClusterContext]) -> None:
+    cluster, ns, pattern = change.context, change.ns, KeyPattern(change.document["key"])
+    identifier = await block(change, chunks.map_of(cluster.store, ns).owners)
+    await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
+    check_not_fenced(cluster.store, identifier)
+    found = chunks.map_of(cluster.store, ns)
+    changes: Changes = [
+        ("collections", {**found.row, "key": pattern.spec, **chunks.new_epoch(cluster.store)}),
+        (routing.OUTCOMES, routing.outcome_row(cluster.store, identifier, "committed", ns)),
     ]
     major = found.version.time + 1  # above those that are there yet: all are unique
     for at, chunk in enumerate(found.chunks):
@@ -87,7 +68,7 @@ async def _commit(change: Coordinator) -> None:
             )
         )
     gone: list[tuple[str, Any]] = []
-    for row in zones.zones_of(member, ns):
+    for row in zones.zones_of(cluster.store, ns):
         bounds = _extended(row, pattern, found)
         gone.append(("tags", row["_id"]))
         changes.append(("tags", {**row, "_id": {"ns": ns, "min": bounds["min"]}, **bounds}))
@@ -107,21 +88,8 @@ def _extended(row: Document, pattern: KeyPattern, found: chunks.Map) -> Document
 REFINE = Kind(
     "refineCollectionShardKey",
     "RefineCollectionShardKeyCoordinator",
-    store.COORDINATORS,
+    COORDINATORS,
     (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", unblock)),
     begin=_is_new,
     locks=lambda document: (document["_id"],),
-)
-
-COMMANDS = (
-    Command(
-        "refineCollectionShardKey",
-        refine,
-        (Field("key", "object", required=True), Field("enforceUniquenessCheck", "safe bool")),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Add fields to a shard key.",
-    ),
 )

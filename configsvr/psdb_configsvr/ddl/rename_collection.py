@@ -10,60 +10,35 @@ from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog import chunks, routing, store, zones
+from psdb_configsvr.catalog import chunks, routing, zones
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS, Changes
 from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source
-from psdb_server.arguments.fields import Field
-from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name, split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_server.arguments.namespaces import OUT_PREFIX, split_namespace
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
-from psdb_shardsvr.member import Member
 
 
-async def rename(request: Request[Member]) -> Reply:
-    """Rename within a database; a request with the same `id` as one that is done does nothing."""
-    ns, args = str(request.target), request.args
-    db, name = split_namespace(args["to"])
-    check_new_collection_name(db, name)
-    if ns == args["to"]:
-        raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
-    if split_namespace(ns)[0] != db:
-        raise MongoError(
-            Code.COMMAND_FAILED,
-            f"Source and destination collections must be on the same database because {ns} is "
-            "sharded.",
-        )
-    if type(args.get("dropTarget", False)) not in (bool, Binary):
-        raise MongoError(
-            Code.TYPE_MISMATCH,
-            "BSON field 'renameCollection.dropTarget' is the wrong type, expected types "
-            "'[binData, bool]'",
-        )
-    asked = {name: args.get(name) for name in ("id", "to", "dropTarget", "collectionUUID")}
-    return await carry_out(request, RENAME, {"_id": ns, **asked})
-
-
-async def _is_new(change: Coordinator) -> bool:
-    if store.find(change.member, routing.OUTCOMES, change.document["id"]) is not None:
+async def _is_new(change: Coordinator[ClusterContext]) -> bool:
+    if change.context.store.find(routing.OUTCOMES, change.document["id"]) is not None:
         return False
-    await routing.drop_ended(change.member, change.document["to"])
+    await routing.drop_ended(change.context.store, change.document["to"])
     source = await _checked(change)
     if source.primary not in source.parts:  # it is the one that tells change streams
         await source.make_part(source.primary)
     return True
 
 
-async def _checked(change: Coordinator) -> Source:
+async def _checked(change: Coordinator[ClusterContext]) -> Source:
     """Return the source; raise when it cannot take the target's name."""
     asked, to = change.document, change.document["to"]
-    source = await Source.look_up(change.member, change.ns)
+    source = await Source.look_up(change.context, change.ns)
     if "timeseries" in source.first["options"] and f".{OUT_PREFIX}" not in change.ns:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {change.ns}")
     _check_uuid(change.ns, source.first["uuid"], asked["collectionUUID"])
     there = None
     try:
-        there = (await Source.look_up(change.member, to)).first["uuid"]
+        there = (await Source.look_up(change.context, to)).first["uuid"]
     except MongoError as error:
         if error.code == Code.COMMAND_NOT_SUPPORTED_ON_VIEW:
             message = f"a view already exists with that name: {to}"
@@ -88,7 +63,7 @@ def _check_uuid(ns: str, actual: Binary | None, wanted: Binary | bool | None) ->
         )
 
 
-def _sections(change: Coordinator) -> list[tuple[Binary, str]]:
+def _sections(change: Coordinator[ClusterContext]) -> list[tuple[Binary, str]]:
     """Return the ids and names of the last attempt's sections."""
     asked = change.document
     if "attempt" not in asked:
@@ -96,32 +71,36 @@ def _sections(change: Coordinator) -> list[tuple[Binary, str]]:
     return [(asked["attemptTo"], asked["to"]), (asked["attempt"], change.ns)]
 
 
-async def _commit(change: Coordinator) -> None:
-    member, ns, to = change.member, change.ns, change.document["to"]
+async def _commit(change: Coordinator[ClusterContext]) -> None:
+    cluster, ns, to = change.context, change.ns, change.document["to"]
     await change.new_attempt(
-        blocked=[row["_id"] for row in store.shards(member)],
-        attemptTo=Binary(member.world.random.uuid(), 4),
+        blocked=[row["_id"] for row in cluster.store.shards()],
+        attemptTo=Binary(cluster.store.world.random.uuid(), 4),
     )
     await participants.check_upgraded(change)
     for section in _sections(change):
         await participants.close_sections(change, *section)
     source = await _checked(change)
-    await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
-    changes: store.Changes = []
+    await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
+    changes: Changes = []
     for identifier in (change.document["id"], *dict(_sections(change))):
-        participants.check_not_fenced(member, identifier)
-        changes.append((routing.OUTCOMES, routing.outcome_row(member, identifier, "committed", ns)))
-    gone = [("collections", ns), ("collections", to), *zones.with_chunks(member, to)]
+        participants.check_not_fenced(cluster.store, identifier)
+        changes.append(
+            (routing.OUTCOMES, routing.outcome_row(cluster.store, identifier, "committed", ns))
+        )
+    gone = [("collections", ns), ("collections", to), *zones.with_chunks(cluster.store, to)]
     if source.row is not None:
-        changes.append(("collections", {**source.row, "_id": to, **chunks.new_epoch(member)}))
-    for tag in zones.zones_of(member, ns):
+        changes.append(
+            ("collections", {**source.row, "_id": to, **chunks.new_epoch(cluster.store)})
+        )
+    for tag in zones.zones_of(cluster.store, ns):
         gone.append(("tags", tag["_id"]))
         changes.append(("tags", zones.tag_row(to, tag["min"], tag["max"], tag["tag"])))
     replacement: Document = {"from": ns, "to": to, "uuid": source.first["uuid"], "shown": True}
     change.end_phase(changes, gone, replacement=replacement)
 
 
-async def _open(change: Coordinator) -> None:
+async def _open(change: Coordinator[ClusterContext]) -> None:
     for section in _sections(change):
         await participants.open_sections(change, *section)
 
@@ -129,26 +108,8 @@ async def _open(change: Coordinator) -> None:
 RENAME = Kind(
     "renameCollection",
     "RenameCollectionCoordinator",
-    store.COORDINATORS,
+    COORDINATORS,
     (Phase("commit", _commit, undo=_open, attempts=10), Phase("release", _open)),
     begin=_is_new,
     locks=lambda asked: (asked["_id"].partition(".")[0], asked["_id"], asked["to"]),
-)
-
-COMMANDS = (
-    Command(
-        "_configsvrRenameCollection",
-        rename,
-        (
-            Field("id", "uuid", required=True),
-            Field("to", "string", required=True),
-            Field("dropTarget", "any"),
-            Field("collectionUUID", "uuid"),
-            Field("stayTemp", "bool"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Internal: rename on all shards.",
-    ),
 )

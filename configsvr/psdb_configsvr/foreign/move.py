@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Final
 from psdb_base import resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog import engines, routing, store
+from psdb_configsvr.catalog import engines, routing
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.foreign import leases
 from psdb_configsvr.shards import participants
 from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
 _PASSING: Final = (Code.CURSOR_NOT_FOUND, Code.QUERY_PLAN_KILLED)
 
 
-class ForeignMove(Coordinator):
+class ForeignMove(Coordinator[ClusterContext]):
     """One such move; its document names the shards, `from` and `to`."""
 
     _copy: DatabaseCopy | None = None
@@ -35,16 +37,16 @@ class ForeignMove(Coordinator):
     def _side(self, end: str) -> Side:
         from psdb_configsvr.foreign.copying import Side
 
-        row = participants.shard_row(self.member, self.document[end], any_engine=True)
-        return Side(engines.way_to(self.member, row), self.ns)
+        row = participants.shard_row(self.context.store, self.document[end], any_engine=True)
+        return Side(engines.way_to(self.context, row), self.ns)
 
     async def is_possible(self) -> bool:
         """See that the database is whole on its shard, and that the other has none of its name."""
-        member, db, to = self.member, self.ns, self.document["to"]
-        self.document["from"] = routing.database_row(member, db)["primary"]
+        cluster, db, to = self.context, self.ns, self.document["to"]
+        self.document["from"] = routing.database_row(cluster.store, db)["primary"]
         if self.document["from"] == to:
             return False
-        for row in store.documents(member, "collections"):
+        for row in cluster.store.documents("collections"):
             if row["_id"].startswith(f"{db}."):
                 raise MongoError(
                     Code.ILLEGAL_OPERATION,
@@ -58,7 +60,7 @@ class ForeignMove(Coordinator):
         """Copy and commit."""
         from psdb_configsvr.foreign.copying import DatabaseCopy
 
-        comes_back = not engines.is_foreign(self.member, self.document["to"])
+        comes_back = not engines.is_foreign(self.context.store, self.document["to"])
         self._copy = copy = DatabaseCopy(
             self._side("from"),
             self._side("to"),
@@ -79,35 +81,33 @@ class ForeignMove(Coordinator):
     @asynccontextmanager
     async def _writes_held(self) -> AsyncIterator[None]:
         source = self.document["from"]
-        if engines.is_foreign(self.member, source):
+        if engines.is_foreign(self.context.store, source):
             await self.new_attempt()
-            async with leases.sealed(self.member, self.ns):
+            async with leases.sealed(self.context, self.ns):
                 yield
         else:
             await participants.block(self, [source])
             yield
 
     async def _commit(self, *, comes_back: bool) -> None:
-        member, db, to = self.member, self.ns, self.document["to"]
+        cluster, db, to = self.context, self.ns, self.document["to"]
         if comes_back:  # for its time: the copies are inserts to change streams, and must not show
-            await participants.command_on(member, to, {"ping": 1})
-        await store.ready(member, "databases", engines.RETURNED, routing.OUTCOMES)
-        participants.check_not_fenced(member, self.document["attempt"])
-        participants.check_there(member, [to])
-        token = resume_tokens.high_water_mark(number_of(member.clock.tick()))
+            await participants.command_on(cluster, to, {"ping": 1})
+        await cluster.store.ready("databases", engines.RETURNED, routing.OUTCOMES)
+        participants.check_not_fenced(cluster.store, self.document["attempt"])
+        participants.check_there(cluster.store, [to])
+        token = resume_tokens.high_water_mark(number_of(cluster.store.clock.tick()))
         self.end_phase(
             [
-                *routing.moved_database(member, db, to, self.document["attempt"]),
+                *routing.moved_database(cluster.store, db, to, self.document["attempt"]),
                 *([(engines.RETURNED, {"_id": db, "token": token})] if comes_back else []),
             ]
         )
         await self.settled()
 
     async def _drop(self, end: str) -> None:
-        if store.find(self.member, "shards", self.document[end]) is not None:
-            await (
-                self.member.read_concern.linearize()
-            )  # the engine cannot tell a deposed primary's command
+        if self.context.store.find("shards", self.document[end]) is not None:
+            await self.context.linearize()  # the engine cannot tell a deposed primary's command
             await self._side(end).write({"dropDatabase": 1})
 
     async def rollback(self) -> None:
@@ -117,14 +117,14 @@ class ForeignMove(Coordinator):
 
     async def release(self) -> None:
         """Let writes go on at the new place; drop what is at the old one."""
-        member, asked = self.member, self.document
+        cluster, asked = self.context, self.document
         if "blocked" in asked:
             await participants.open_sections(self, asked["attempt"], self.ns)
-        if not engines.is_foreign(member, asked["to"]):
-            await participants.refresh(member, [asked["to"]], f"{self.ns}.")
+        if not engines.is_foreign(cluster.store, asked["to"]):
+            await participants.refresh(cluster, [asked["to"]], f"{self.ns}.")
         await self._drop("from")
         ends = {"from": asked["from"], "to": asked["to"]}
-        await store.note(member, "movePrimary.commit", self.ns, ends)
+        await cluster.store.note("movePrimary.commit", self.ns, ends)
 
     def describe(self) -> Document:
         """Return its own fields of a `currentOp` row."""
@@ -134,7 +134,7 @@ class ForeignMove(Coordinator):
 FOREIGN_MOVE = Kind(
     "movePrimaryForeign",
     "MovePrimaryCoordinator",
-    store.COORDINATORS,
+    COORDINATORS,
     (
         Phase("clone", ForeignMove.clone, undo=ForeignMove.rollback, attempts=10),
         Phase("release", ForeignMove.release),

@@ -24,7 +24,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.shard_versions import lineage
 from psdb_base.values import Document
-from psdb_configsvr.catalog import chunks, routing, store, zones
+from psdb_configsvr.catalog import chunks, routing, zones
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.resharding import layout
 from psdb_configsvr.resharding.transfer import Transfer
 from psdb_configsvr.shard_keys import time_series
@@ -54,7 +56,7 @@ _KEPT: Final = (
 )
 
 
-class Resharding(Coordinator):
+class Resharding(Coordinator[ClusterContext]):
     """One resharding. Its document has the arguments, and as `provenance` the command's name."""
 
     _transfer: Transfer | None = None
@@ -62,9 +64,9 @@ class Resharding(Coordinator):
 
     async def is_needed(self) -> bool:
         """See that the command fits the collection; False when this is as it is asked for."""
-        asked, row = self.document, store.find(self.member, "collections", self.ns)
+        asked, row = self.document, self.context.store.find("collections", self.ns)
         _check_kind(asked["provenance"], self.ns, row)
-        source = await Source.look_up(self.member, self.ns)
+        source = await Source.look_up(self.context, self.ns)
         if asked.get("unsplittable"):
             there = [{"shard": shard} for shard in source.parts]
             if not chunks.is_sharded(row) and asked.get("shardDistribution", there) == there:
@@ -74,7 +76,7 @@ class Resharding(Coordinator):
             repeated = asked.get("reshardingUUID", False) == row.get("reshardingUUID")
             if same and (repeated or not asked.get("forceRedistribution")):
                 return False
-            if "zones" not in asked and zones.zones_of(self.member, self.ns):
+            if "zones" not in asked and zones.zones_of(self.context.store, self.ns):
                 raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
         if row is not None:
             chunks.check_may_migrate(row)
@@ -90,17 +92,17 @@ class Resharding(Coordinator):
             raise
 
     async def _attempt(self) -> None:
-        member = self.member
+        cluster = self.context
         self._enter("initializing")
-        source = await Source.look_up(member, self.ns)
+        source = await Source.look_up(cluster, self.ns)
         definition = self._definition(source)
-        parts = await layout.lay_out(member, source, self.document)
-        attempt = await self.new_attempt(blocked=[row["_id"] for row in store.shards(member)])
+        parts = await layout.lay_out(cluster, source, self.document)
+        attempt = await self.new_attempt(blocked=[row["_id"] for row in cluster.store.shards()])
         self._transfer = transfer = Transfer(source, attempt, self.document["key"], parts)
         await participants.check_upgraded(self)
         for shard in sorted({source.primary, *transfer.recipients}):
             await participants.command_on(
-                member,
+                cluster,
                 shard,
                 {"_shardsvrReshardBegin": 1, "id": attempt, "ns": self.ns, **definition},
             )
@@ -109,14 +111,14 @@ class Resharding(Coordinator):
         self._enter("blocking-writes")
         await participants.close_sections(self, attempt, self.ns)
         await transfer.finish()
-        now = await Source.look_up(member, self.ns)
-        await store.ready(member, "chunks", "collections", "tags", routing.OUTCOMES)
-        if _shape(now) != _shape(source) or ownership(member, self.ns) != source.owned:
+        now = await Source.look_up(cluster, self.ns)
+        await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
+        if _shape(now) != _shape(source) or ownership(cluster.store, self.ns) != source.owned:
             raise GivenUpError
         if any(part["building"] for part in now.parts.values()):
             raise GivenUpError
-        participants.check_not_fenced(member, attempt)
-        participants.check_there(member, transfer.recipients)
+        participants.check_not_fenced(cluster.store, attempt)
+        participants.check_there(cluster.store, transfer.recipients)
         self._enter("committing")
         self._commit(source, attempt, parts)
 
@@ -139,7 +141,7 @@ class Resharding(Coordinator):
         while True:
             self._enter("applying" if transfer.cloned else "cloning")
             caught_up = await transfer.step()
-            least = self.member.parameters["reshardingMinimumOperationDurationMillis"]
+            least = self.context.parameters["reshardingMinimumOperationDurationMillis"]
             if (transfer.cloned and self.document.get("hurried")) or (
                 caught_up and self.op.elapsed_ms() >= least
             ):
@@ -147,11 +149,11 @@ class Resharding(Coordinator):
             await asyncio.sleep(_FOLLOW_SECONDS if caught_up else 0)
 
     def _commit(self, source: Source, attempt: Binary, parts: list[Part]) -> None:
-        member, ns, asked = self.member, self.ns, self.document
-        old = store.find(member, "collections", ns) or {"uuid": source.first["uuid"]}
+        cluster, ns, asked = self.context, self.ns, self.document
+        old = cluster.store.find("collections", ns) or {"uuid": source.first["uuid"]}
         row: Document = {
             "_id": ns,
-            **chunks.new_epoch(member),
+            **chunks.new_epoch(cluster.store),
             "uuid": attempt,
             "key": asked["key"],
             "unique": bool(asked.get("unique")),
@@ -161,7 +163,9 @@ class Resharding(Coordinator):
             **{name: asked[name] for name in ("reshardingUUID", "unsplittable") if name in asked},
         }
         made = [
-            chunks.make_chunk(member, attempt, *part, Timestamp(_MOVED, at), row["timestamp"])
+            chunks.make_chunk(
+                cluster.store, attempt, *part, Timestamp(_MOVED, at), row["timestamp"]
+            )
             for at, part in enumerate(parts)
         ]
         event: Document = {
@@ -177,9 +181,9 @@ class Resharding(Coordinator):
                 ("collections", row),
                 *(("chunks", chunk) for chunk in made),
                 *(("tags", tag) for tag in layout.zone_rows(asked)),
-                (routing.OUTCOMES, routing.outcome_row(member, attempt, "committed", ns)),
+                (routing.OUTCOMES, routing.outcome_row(cluster.store, attempt, "committed", ns)),
             ],
-            zones.with_chunks(member, ns),
+            zones.with_chunks(cluster.store, ns),
             replacement={
                 "from": temporary_ns(ns, attempt),
                 "to": ns,
@@ -193,7 +197,7 @@ class Resharding(Coordinator):
         attempt = self.document.get("attempt")
         if attempt is not None:
             self._state = "aborting"
-            await routing.fence(self.member, attempt)
+            await routing.fence(self.context.store, attempt)
             await participants.unblock(self)
             await participants.tell_all(
                 self, {"_shardsvrReshardDiscard": 1, "id": attempt, "ns": self.ns}
@@ -204,7 +208,7 @@ class Resharding(Coordinator):
         self._state = "committing"
         asked = self.document
         await participants.open_sections(self, asked["attempt"], self.ns)
-        await store.note(self.member, f"{asked['provenance']}.end", self.ns, {"key": asked["key"]})
+        await self.context.store.note(f"{asked['provenance']}.end", self.ns, {"key": asked["key"]})
 
     def describe(self) -> Document:
         """Return its own fields of a `currentOp` row."""
@@ -239,7 +243,7 @@ def _shape(source: Source) -> list[Any]:
 RESHARD = Kind(
     "reshardCollection",
     "ReshardingCoordinator",
-    store.COORDINATORS,
+    COORDINATORS,
     (
         Phase("cloning", Resharding.clone, undo=Resharding.rollback, attempts=_ATTEMPTS),
         Phase("committing", Resharding.release),

@@ -10,11 +10,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import zones
+from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.shard_keys import initial_chunks
 from psdb_configsvr.shard_keys.initial_chunks import Part
 from psdb_configsvr.shards.participants import command_on, receiving_shard
 from psdb_configsvr.shards.source import Source
-from psdb_shardsvr.member import Member
 
 _CHUNKS_DEFAULT: Final = 90
 _SAMPLES_A_CHUNK: Final = 10
@@ -23,18 +23,18 @@ _TOO_FEW_VALUES: Final = 4952606
 _NO_SHARD_FOR_ZONE: Final = 405
 
 
-async def lay_out(member: Member, source: Source, asked: Document) -> list[Part]:
+async def lay_out(cluster: ClusterContext, source: Source, asked: Document) -> list[Part]:
     """Return the chunks, in order: as they are asked for, or with as many documents each."""
     pattern, given = KeyPattern(asked["key"]), asked.get("shardDistribution", [])
-    named = [receiving_shard(member, row["shard"])["_id"] for row in given]
+    named = [receiving_shard(cluster.store, row["shard"])["_id"] for row in given]
     tags = zone_rows(asked)
     if any("min" in row or "max" in row for row in given):
         spans = _as_given(pattern, given, named)
         points = [low for low, _, _ in spans]
     else:
-        shards = named or initial_chunks.open_shards(member)
+        shards = named or initial_chunks.open_shards(cluster.store)
         if asked.get("unsplittable") and not named:
-            shards = [await _emptiest(member, shards)]
+            shards = [await _emptiest(cluster, shards)]
         spans = [(pattern.lowest, pattern.highest, shard) for shard in shards]
         points = await _split_points(source, pattern, asked, len(shards))
     key = pattern.bound_key
@@ -44,7 +44,7 @@ async def lay_out(member: Member, source: Source, asked: Document) -> list[Part]
     parts: list[Part] = []
     for low, high in pairwise(sorted(bounds)):
         zone = next((tag["tag"] for tag in tags if key(tag["min"]) <= low < key(tag["max"])), None)
-        in_zone = initial_chunks.open_shards(member, zone)
+        in_zone = initial_chunks.open_shards(cluster.store, zone)
         fit = [one for start, end, one in spans if one in in_zone and key(start) <= low < key(end)]
         if not fit:
             raise MongoError(
@@ -58,8 +58,8 @@ async def lay_out(member: Member, source: Source, asked: Document) -> list[Part]
     return parts
 
 
-async def _emptiest(member: Member, shards: list[str]) -> str:
-    listed = {shard: await command_on(member, shard, {"listDatabases": 1}) for shard in shards}
+async def _emptiest(cluster: ClusterContext, shards: list[str]) -> str:
+    listed = {shard: await command_on(cluster, shard, {"listDatabases": 1}) for shard in shards}
     return min(shards, key=lambda shard: listed[shard]["totalSize"])
 
 

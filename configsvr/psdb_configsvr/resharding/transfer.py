@@ -26,13 +26,13 @@ class Transfer:
     """
 
     def __init__(self, source: Source, attempt: Binary, key: Document, parts: list[Part]) -> None:
-        self._member = source.member
+        self._cluster = source.cluster
         self._source = source
         self._id = attempt
         self._plan = {"key": key, "chunks": [{"min": low, "shard": to} for low, _, to in parts]}
         self._positions: dict[str, Document] = {}
         self._number = self._documents = self._bytes = self._changes = 0
-        self._began = self._member.world.clock.monotonic()
+        self._began = self._cluster.store.world.clock.monotonic()
         self.recipients = sorted({shard for _, _, shard in parts})
         self.cloned = False
 
@@ -47,7 +47,7 @@ class Transfer:
         source = self._source
         plan = {**self._plan, "owned": source.owned[donor]} if source.owned else self._plan
         reply = await command_on(
-            self._member,
+            self._cluster,
             donor,
             {
                 "_shardsvrReshardRead": 1,
@@ -62,7 +62,7 @@ class Transfer:
         for shard in self.recipients if changed else parts:
             part = parts.get(shard, {"origins": [], "documents": b""})
             await command_on(
-                self._member,
+                self._cluster,
                 shard,
                 {
                     "_shardsvrReshardTake": 1,
@@ -82,8 +82,10 @@ class Transfer:
     async def give_sessions(self) -> None:
         """Have the recipients learn of the donors' retryable writes."""
         for donor in self._source.parts:
-            hosts = [shard_row(self._member, to)["host"] for to in self.recipients if to != donor]
-            await command_on(self._member, donor, {"_shardsvrGiveSessions": 1, "toHosts": hosts})
+            hosts = [
+                shard_row(self._cluster.store, to)["host"] for to in self.recipients if to != donor
+            ]
+            await command_on(self._cluster, donor, {"_shardsvrGiveSessions": 1, "toHosts": hosts})
 
     async def finish(self) -> None:
         """Bring the rest; nothing is written meanwhile."""
@@ -91,11 +93,14 @@ class Transfer:
             pass
         await self.give_sessions()
         for shard in self.recipients:
-            await command_on(self._member, shard, {"_shardsvrReshardFinish": 1, "id": self._id})
+            await command_on(self._cluster, shard, {"_shardsvrReshardFinish": 1, "id": self._id})
 
     def progress(self) -> Document:
         """Return how far it is, in the names of `currentOp`."""
-        total, seconds = self._source.total, self._member.world.clock.monotonic() - self._began
+        total, seconds = (
+            self._source.total,
+            self._cluster.store.world.clock.monotonic() - self._began,
+        )
         left = 0 if self.cloned else max(0, total("size") - self._bytes)
         figures = {
             "approxDocumentsToCopy": total("count"),

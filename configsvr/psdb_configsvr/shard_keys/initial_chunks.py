@@ -14,10 +14,10 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
-from psdb_configsvr.catalog import chunks, store
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.catalog.zones import zones_of
 from psdb_query.describe import text_of
-from psdb_shardsvr.member import Member
 
 _CHUNKS_MAX: Final = 8192
 """Initial chunks of a shard."""
@@ -31,7 +31,7 @@ Part = tuple[Document, Document, str]
 
 
 def first_chunks(
-    member: Member,
+    store: CatalogStore,
     ns: str,
     pattern: KeyPattern,
     args: Document,
@@ -45,22 +45,24 @@ def first_chunks(
     An empty collection is spread at once: by its zones, by hash. One with documents begins with
     a chunk on its primary shard.
     """
-    check(member, ns, pattern, args, is_empty=is_empty)
-    zones = _zones(member, ns, pattern) if is_empty else []
+    check(store, ns, pattern, args, is_empty=is_empty)
+    zones = _zones(store, ns, pattern) if is_empty else []
     if zones:
-        parts = _by_zones(member, pattern, zones, args)
+        parts = _by_zones(store, pattern, zones, args)
     elif is_empty and pattern.hashed is not None and pattern.names[0] == pattern.hashed:
-        parts = _by_hash(member, pattern, args.get("numInitialChunks", 0), primary)
+        parts = _by_hash(store, pattern, args.get("numInitialChunks", 0), primary)
     else:
         parts = [(pattern.lowest, pattern.highest, primary)]
-    since = member.clock.tick()
+    since = store.clock.tick()
     return [
-        chunks.make_chunk(member, uuid, low, high, shard, Timestamp(1, number), since)
+        chunks.make_chunk(store, uuid, low, high, shard, Timestamp(1, number), since)
         for number, (low, high, shard) in enumerate(parts)
     ]
 
 
-def check(member: Member, ns: str, pattern: KeyPattern, args: Document, *, is_empty: bool) -> None:
+def check(
+    store: CatalogStore, ns: str, pattern: KeyPattern, args: Document, *, is_empty: bool
+) -> None:
     """Raise when options about first chunks, or zones, do not fit the collection."""
     count, presplit = args.get("numInitialChunks", 0), args.get("presplitHashedZones", False)
     if (count or presplit) and not is_empty:
@@ -69,8 +71,8 @@ def check(member: Member, ns: str, pattern: KeyPattern, args: Document, *, is_em
             "numInitialChunks and presplitHashedZones are not supported when the collection is "
             "not empty",
         )
-    check_count(member, count)
-    zones = _zones(member, ns, pattern)
+    check_count(store, count)
+    zones = _zones(store, ns, pattern)
     if presplit:
         _check_presplit(pattern, zones)
     elif count and pattern.names[0] != pattern.hashed:
@@ -80,9 +82,9 @@ def check(member: Member, ns: str, pattern: KeyPattern, args: Document, *, is_em
         )
 
 
-def check_count(member: Member, count: int) -> None:
+def check_count(store: CatalogStore, count: int) -> None:
     """Raise 72 for more first chunks than the shards take."""
-    most = _CHUNKS_MAX * len(open_shards(member))
+    most = _CHUNKS_MAX * len(open_shards(store))
     if count > most:
         raise MongoError(
             Code.INVALID_OPTIONS,
@@ -124,9 +126,9 @@ def _check_presplit(pattern: KeyPattern, zones: list[Document]) -> None:
             )
 
 
-def _zones(member: Member, ns: str, pattern: KeyPattern) -> list[Document]:
+def _zones(store: CatalogStore, ns: str, pattern: KeyPattern) -> list[Document]:
     """Return the zone ranges in order; 72 for one that does not fit the key."""
-    rows = zones_of(member, ns)
+    rows = zones_of(store, ns)
     for row in rows:
         for bound in (row["min"], row["max"]):
             if tuple(bound) != pattern.names:
@@ -146,18 +148,18 @@ def _zones(member: Member, ns: str, pattern: KeyPattern) -> list[Document]:
     return sorted(rows, key=lambda row: pattern.bound_key(row["min"]))
 
 
-def open_shards(member: Member, zone: str | None = None) -> list[str]:
+def open_shards(store: CatalogStore, zone: str | None = None) -> list[str]:
     """Return the shards that take chunks, of a zone or all."""
     return sorted(
         row["_id"]
-        for row in store.shards(member)
+        for row in store.shards()
         if not row.get("draining") and (zone is None or zone in row.get("tags", []))
     )
 
 
-def _by_hash(member: Member, pattern: KeyPattern, count: int, primary: str) -> list[Part]:
+def _by_hash(store: CatalogStore, pattern: KeyPattern, count: int, primary: str) -> list[Part]:
     """Spread the hashes evenly over all shards."""
-    shards = open_shards(member)
+    shards = open_shards(store)
     wanted = count or len(shards)
     owners = [shards[at * len(shards) // wanted] for at in range(wanted)]
     bounds = [pattern.lowest, *hash_bounds(pattern, pattern.lowest, wanted), pattern.highest]
@@ -179,19 +181,19 @@ def hash_bounds(pattern: KeyPattern, low: Document, count: int) -> list[Document
 
 
 def _by_zones(
-    member: Member, pattern: KeyPattern, zones: list[Document], args: Document
+    store: CatalogStore, pattern: KeyPattern, zones: list[Document], args: Document
 ) -> list[Part]:
     """Make chunks for each zone on its shards; the gaps between go to all shards in turn."""
     key = pattern.bound_key
-    gaps = cycle(open_shards(member))
+    gaps = cycle(open_shards(store))
     taken: dict[str, int] = {}
-    shares = _shares(member, zones, args.get("numInitialChunks", 0))
+    shares = _shares(store, zones, args.get("numInitialChunks", 0))
     parts: list[Part] = []
     at = pattern.lowest
     for row in zones:
         if key(at) < key(row["min"]):
             parts.append((at, row["min"], next(gaps)))
-        shards = open_shards(member, row["tag"])
+        shards = open_shards(store, row["tag"])
         if not shards:
             raise MongoError(Code.ZONE_NOT_FOUND, f"zone {row['tag']} has no shard")
         if args.get("presplitHashedZones"):
@@ -209,11 +211,11 @@ def _by_zones(
     return parts
 
 
-def _shares(member: Member, zones: list[Document], count: int) -> dict[str, int]:
+def _shares(store: CatalogStore, zones: list[Document], count: int) -> dict[str, int]:
     """Return by shard how many chunks each range of its zones gets on it."""
     ranges: dict[str, int] = {}
     for row in zones:
-        for name in open_shards(member, row["tag"]):
+        for name in open_shards(store, row["tag"]):
             ranges[name] = ranges.get(name, 0) + 1
     each = -(-count // len(ranges)) if count and ranges else _CHUNKS_PER_ZONED_SHARD
     return {name: -(-each // number) for name, number in ranges.items()}

@@ -12,15 +12,16 @@ from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog import routing, store
+from psdb_configsvr.catalog import routing
+from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.shard_hosts import is_named
+from psdb_configsvr.catalog.store import CatalogStore
 from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError
-from psdb_shardsvr.member import Member
 
 
-def shard_row(member: Member, name: str, *, any_engine: bool = False) -> Document:
+def shard_row(store: CatalogStore, name: str, *, any_engine: bool = False) -> Document:
     """Return a shard's row by its name, host, set or a member; 70 ShardNotFound."""
-    rows = store.unordered(member, "shards")
+    rows = store.unordered("shards")
     for row in [row for row in rows if row["_id"] == name] or rows:
         if is_named(row, name):
             if "engine" in row and not any_engine:
@@ -32,34 +33,34 @@ def shard_row(member: Member, name: str, *, any_engine: bool = False) -> Documen
     raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {name} does not exist")
 
 
-def receiving_shard(member: Member, name: str, *, any_engine: bool = False) -> Document:
+def receiving_shard(store: CatalogStore, name: str, *, any_engine: bool = False) -> Document:
     """Return the row of a shard that is to get something; 70 for one that is draining."""
-    row = shard_row(member, name, any_engine=any_engine)
+    row = shard_row(store, name, any_engine=any_engine)
     if row.get("draining"):
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {row['_id']} is currently draining")
     return row
 
 
-async def command_on(member: Member, shard: str, command: Document) -> Document:
+async def command_on(cluster: ClusterContext, shard: str, command: Document) -> Document:
     """Run a command on a shard by name.
 
     The cluster time goes along both ways: what a shard does once it hears of a change is later
     than all that the others did before they closed their sections.
     """
-    reply = await member.peers.hand_over(shard_row(member, shard)["host"], command)
+    reply = await cluster.peers.hand_over(shard_row(cluster.store, shard)["host"], command)
     if "$clusterTime" in reply:
-        member.clock.observe(reply["$clusterTime"]["clusterTime"])
+        cluster.store.clock.observe(reply["$clusterTime"]["clusterTime"])
     return reply
 
 
-async def tell_all(change: Coordinator, command: Document) -> None:
+async def tell_all(change: Coordinator[ClusterContext], command: Document) -> None:
     """Run a command on all shards of the last attempt that are still there, at the same time."""
-    member = change.member
+    cluster = change.context
     replies = await asyncio.gather(
         *(
-            command_on(member, shard, command)
+            command_on(cluster, shard, command)
             for shard in change.document["blocked"]
-            if store.find(member, "shards", shard) is not None
+            if cluster.store.find("shards", shard) is not None
         ),
         return_exceptions=True,
     )
@@ -68,29 +69,29 @@ async def tell_all(change: Coordinator, command: Document) -> None:
             raise reply
 
 
-async def check_upgraded(change: Coordinator) -> None:
+async def check_upgraded(change: Coordinator[ClusterContext]) -> None:
     """Raise 59 when a shard is of a release that would open its section without a replacement."""
     await tell_all(change, {"_shardsvrTakeSessions": 1, "sessions": []})
 
 
-async def close_sections(change: Coordinator, identifier: Binary, ns: str) -> None:
+async def close_sections(change: Coordinator[ClusterContext], identifier: Binary, ns: str) -> None:
     """Close a section on all shards of the last attempt."""
     await tell_all(change, {"_shardsvrBlock": 1, "id": identifier, "ns": ns})
 
 
-async def open_sections(change: Coordinator, identifier: Binary, ns: str) -> None:
+async def open_sections(change: Coordinator[ClusterContext], identifier: Binary, ns: str) -> None:
     """Open a section on all shards of the last attempt; raise unless all have done so."""
     await tell_all(change, {"_shardsvrUnblock": 1, "id": identifier, "ns": ns})
 
 
-async def block(change: Coordinator, shards: list[str]) -> Binary:
+async def block(change: Coordinator[ClusterContext], shards: list[str]) -> Binary:
     """Begin an attempt at a change: close sections on shards; return the attempt's id."""
     identifier = await change.new_attempt(blocked=shards)
     await close_sections(change, identifier, change.ns)
     return identifier
 
 
-async def unblock(change: Coordinator) -> None:
+async def unblock(change: Coordinator[ClusterContext]) -> None:
     """Open the sections of the last attempt; a shard that does not hear it opens its own later."""
     for shard in change.document.get("blocked", ()):
         command: Document = {
@@ -99,9 +100,9 @@ async def unblock(change: Coordinator) -> None:
             "ns": change.ns,
         }
         try:
-            await command_on(change.member, shard, command)
+            await command_on(change.context, shard, command)
         except MongoError as error:
-            change.member.sharding.log.warning(
+            change.context.log.warning(
                 22064,
                 "A shard was not told the end of a change",
                 shard=shard,
@@ -110,25 +111,25 @@ async def unblock(change: Coordinator) -> None:
             )
 
 
-async def refresh(member: Member, shards: list[str], ns: str) -> None:
+async def refresh(cluster: ClusterContext, shards: list[str], ns: str) -> None:
     """Tell shards to look at what they own; one that does not hear it learns it when asked."""
     for shard in shards:
         try:
-            await command_on(member, shard, {"_shardsvrRefresh": 1, "namespaces": [ns]})
+            await command_on(cluster, shard, {"_shardsvrRefresh": 1, "namespaces": [ns]})
         except MongoError as error:
-            member.sharding.log.warning(
+            cluster.log.warning(
                 22063, "A shard was not told of a change", shard=shard, error=str(error)
             )
 
 
-def check_not_fenced(member: Member, identifier: Binary) -> None:
+def check_not_fenced(store: CatalogStore, identifier: Binary) -> None:
     """Raise GivenUpError when a shard did not wait for this attempt any longer."""
-    if store.find(member, routing.OUTCOMES, identifier) is not None:
+    if store.find(routing.OUTCOMES, identifier) is not None:
         raise GivenUpError
 
 
-def check_there(member: Member, shards: list[str]) -> None:
+def check_there(store: CatalogStore, shards: list[str]) -> None:
     """Raise 70 when one of the shards was taken out since they were chosen."""
     for shard in sorted(set(shards)):
-        if store.find(member, "shards", shard) is None:
+        if store.find("shards", shard) is None:
             raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {shard} does not exist any more")

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
-from psdb_configsvr.catalog import chunks, store
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.shards.participants import command_on
-from psdb_shardsvr.member import Member
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,7 +19,7 @@ class Source:
     """A collection at one moment.
 
     Attributes:
-        member: The config server.
+        cluster: The catalog and the connections to the shards.
         ns: Its name.
         primary: The primary shard of its database.
         row: Its row of `config.collections`, None without one.
@@ -27,7 +28,7 @@ class Source:
 
     """
 
-    member: Member
+    cluster: ClusterContext
     ns: str
     primary: str
     row: Document | None
@@ -35,18 +36,18 @@ class Source:
     parts: dict[str, Document]
 
     @classmethod
-    async def look_up(cls, member: Member, ns: str) -> Source:
+    async def look_up(cls, cluster: ClusterContext, ns: str) -> Source:
         """Ask the shards; 26 for a collection that is not there, 166 for a view."""
-        database = store.find(member, "databases", ns.partition(".")[0])
+        database = cluster.store.find("databases", ns.partition(".")[0])
         if database is not None:
-            row, owned = store.find(member, "collections", ns), ownership(member, ns)
+            row, owned = cluster.store.find("collections", ns), ownership(cluster.store, ns)
             command: Document = {"_shardsvrDescribePart": 1, "ns": ns, "settled": True}
             parts = {
-                shard: await command_on(member, shard, command)
+                shard: await command_on(cluster, shard, command)
                 for shard in owned or [database["primary"]]
             }
             if all(part["exists"] for part in parts.values()):
-                return cls(member, ns, database["primary"], row, owned, parts)
+                return cls(cluster, ns, database["primary"], row, owned, parts)
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Namespace {ns} not found")
 
     @property
@@ -71,7 +72,7 @@ class Source:
         after = 0
         while after is not None:
             reply = await command_on(
-                self.member,
+                self.cluster,
                 shard,
                 {
                     "_shardsvrSampleKeys": 1,
@@ -98,16 +99,16 @@ class Source:
     async def make_part(self, shard: str) -> None:
         """See that a shard has the collection, if only an empty one."""
         await command_on(
-            self.member,
+            self.cluster,
             shard,
             {"_shardsvrMakePart": 1, "ns": self.ns, "uuid": self.first["uuid"], **self.definition},
         )
 
 
-def ownership(member: Member, ns: str) -> dict[str, Document]:
+def ownership(store: CatalogStore, ns: str) -> dict[str, Document]:
     """Return what each shard owns of a collection now."""
-    row = store.find(member, "collections", ns)
+    row = store.find("collections", ns)
     if row is None:
         return {}
-    found = chunks.Map(member, row)
+    found = chunks.Map(store, row)
     return {shard: found.ownership(shard) for shard in found.owners}

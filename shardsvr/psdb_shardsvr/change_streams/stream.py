@@ -69,8 +69,9 @@ class ChangeStreams:
     async def begin(self, op: Operation, wanted: ChangeStream, *, is_part: bool) -> Start:
         """Find where a stream begins.
 
-        One that begins now waits for what is prepared: whoever reads the collection next, and has not
-        found a transaction's changes there, hears of them. A router gives its parts a time for that.
+        A stream that begins now waits for prepared transactions, so that a client that reads the
+        collection next and misses a transaction's changes receives them as events. A router passes
+        a start time to the shards for the same purpose.
 
         Raises:
             MongoError: 286 when the log does not go back that far.

@@ -6,7 +6,6 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.transactions import two_phase_commit
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.sessions import aborted, committed, session_of
 from psdb_world.hybrid_clock import time_of
@@ -59,7 +58,7 @@ async def coordinate(request: Request[Member]) -> Reply:
             await _recover(request)
             return {}
         transactions.check_number(lsid, number)
-        change = two_phase_commit.begin(member, lsid, number, participants)
+        change = member.commits.begin(lsid, number, participants)
     await request.op.watch(change.answer)
     return {}
 

@@ -34,21 +34,25 @@ What holds for all of them:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import Any, Final, Generic, TypeVar
+from weakref import WeakValueDictionary
 
 from bson.binary import Binary
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base import bson_codec, order
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.operations import Operation, Operations
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_world.log import Logger
+from psdb_world.ports import World
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
-
+ContextT = TypeVar("ContextT")
 _PAUSE_SECONDS: Final = 0.2
 _OTHERS_SECONDS: Final = 5.0
 """How long a change waits for another one of the same name that waits for a shard itself."""
@@ -83,11 +87,12 @@ class GivenUpError(MongoError):
         )
 
 
-class Coordinator:
+class Coordinator(Generic[ContextT]):
     """One change under way.
 
     Attributes:
-        member: The server that drives it.
+        service: The service that runs it.
+        context: The components that the phases of its kind work with.
         kind: Its kind.
         document: Its document, as it was when the phase under way began.
         is_new: It was begun here, not taken up from an earlier primary.
@@ -97,15 +102,24 @@ class Coordinator:
 
     """
 
-    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
-        self.member = member
+    def __init__(
+        self,
+        service: PrimaryOnlyService,
+        context: ContextT,
+        kind: Kind,
+        document: Document,
+        *,
+        is_new: bool,
+    ) -> None:
+        self.service = service
+        self.context = context
         self.kind = kind
         self.document = document if "op" in document else {"op": kind.name, **document}
         self.is_new = is_new
         self._key = order.key(document["_id"])
         self.result: Document = {}
         self.answer: asyncio.Future[Document] = asyncio.get_running_loop().create_future()
-        self.op: Operation = member.internal_operation(kind.title, self.ns.partition(".")[0])
+        self.op: Operation = service.operations.begin(None, kind.title, self.ns.partition(".")[0])
         self.op.ns, self.op.report = self.ns, self.describe
         self._held: list[asyncio.Lock] = []
 
@@ -118,7 +132,7 @@ class Coordinator:
 
     def stored(self) -> Document | None:
         """Return its document as it is now; None before the beginning and after the end."""
-        collection = self.member.engine.collection("config", self.kind.collection)
+        collection = self.service.storage.engine.collection("config", self.kind.collection)
         record = None if collection is None else collection.by_id(self._key)
         return None if record is None else record.document()
 
@@ -131,7 +145,7 @@ class Coordinator:
 
     async def new_attempt(self, **fields: Any) -> Binary:
         """Return an id for one more attempt; it is written down before somebody hears of it."""
-        identifier = Binary(self.member.world.random.uuid(), 4)
+        identifier = Binary(self.service.world.random.uuid(), 4)
         await self.write(attempt=identifier, **fields)
         return identifier
 
@@ -168,18 +182,18 @@ class Coordinator:
 
     async def settled(self) -> None:
         """Wait until what was written is committed; raise when the primary steps down."""
-        engine = self.member.engine
+        engine = self.service.storage.engine
         engine.writer.check_writable()
         await engine.committed(engine.log_end)
 
     async def _ready(self) -> None:
 
-        await self.member.catalog.for_write("config", self.kind.collection)
+        await self.service.catalog.for_write("config", self.kind.collection)
 
     def _write(
         self, changes: Iterable[tuple[str, Document]], removed: Iterable[tuple[str, Any]]
     ) -> None:
-        engine = self.member.engine
+        engine = self.service.storage.engine
         with engine.unit(unsharded=engine.collection("config", self.kind.collection)) as unit:
             for name, identifier in removed:
                 collection = engine.collection("config", name)
@@ -221,18 +235,18 @@ class Coordinator:
             self.tell(self.result)
         finally:
             self._unlock()
-            self.member.sharding.service.forget(self)
+            self.service.forget(self)
 
     async def _begin(self) -> bool:
         """Write the document, unless there is nothing to do or somebody else does it."""
-        end = self.member.world.clock.monotonic() + _OTHERS_SECONDS
+        end = self.service.world.clock.monotonic() + _OTHERS_SECONDS
         while self.stored() is not None:  # of one that lends its locks
             self._unlock()
-            other = self.member.sharding.service.joinable(self.kind, self.document)
+            other = self.service.joinable(self.kind, self.document)
             if other is not None:
                 self.tell(await asyncio.shield(other.answer))
                 return False
-            if self.member.world.clock.monotonic() > end:
+            if self.service.world.clock.monotonic() > end:
                 raise MongoError(
                     Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{self.ns} is being changed already"
                 )
@@ -306,7 +320,7 @@ class Coordinator:
         await self.settled()
 
     async def _pause(self, error: MongoError) -> None:
-        self.member.sharding.log.warning(
+        self.service.log.warning(
             5656000,
             "Re-executing sharding DDL coordinator",
             coordinator=self.kind.title,
@@ -322,7 +336,7 @@ class Coordinator:
 
     async def _lock(self) -> None:
         for name in self.kind.locks(self.document):
-            lock = locked(self.member, name)
+            lock = self.service.lock(name)
             await lock.acquire()
             self._held.append(lock)
 
@@ -342,7 +356,7 @@ class Coordinator:
         }
 
 
-async def _always(_change: Coordinator) -> bool:
+async def _always(_change: Coordinator[Any]) -> bool:
     return True
 
 
@@ -370,7 +384,7 @@ class Kind(Struct, frozen=True):
     locks: Callable[[Document], tuple[str, ...]] = lambda _document: ()
     lends_locks: bool = False
     late: str = ""
-    make: type[Coordinator] = Coordinator
+    make: type[Coordinator[Any]] = Coordinator
 
     def phase(self, document: Document) -> int:
         """Return the number of a document's phase; earlier releases wrote none where one is all."""
@@ -384,11 +398,6 @@ class Kind(Struct, frozen=True):
         return any(phase.name == document.get("phase") for phase in self.phases)
 
 
-def locked(member: Member, name: str) -> asyncio.Lock:
-    """Return the lock of a collection's (or database's) changes; they run one after another."""
-    return member.locks.setdefault(name, asyncio.Lock())
-
-
 def stepped_down_meanwhile() -> MongoError:
     """Return what those are told who wait for a change when its primary is none any more."""
     return MongoError(
@@ -399,3 +408,104 @@ def stepped_down_meanwhile() -> MongoError:
 
 def _may_pass(error: MongoError) -> bool:
     return isinstance(error, GivenUpError) or error.code in RETRYABLE_CODES
+
+
+class PrimaryOnlyService:
+    """The work of one member's term as primary.
+
+    Attributes:
+        running: The coordinators under way, oldest first.
+
+    """
+
+    def __init__(
+        self,
+        storage: Storage,
+        catalog: LocalCatalog,
+        operations: Operations,
+        world: World,
+        log: Logger,
+        background: BackgroundTasks,
+    ) -> None:
+        self.storage = storage
+        self.catalog = catalog
+        self.operations = operations
+        self.world = world
+        self.log = log
+        self._background = background
+        self.running: list[Coordinator[Any]] = []
+        self._tasks: list[asyncio.Task[Any]] = []
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def lock(self, name: str) -> asyncio.Lock:
+        """Return the DDL lock of a collection or database."""
+        return self._locks.setdefault(name, asyncio.Lock())
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run something in the background that ends with this term as primary."""
+        task = self._background.keep(work)
+        self._tasks.append(task)
+        task.add_done_callback(self._note_end)
+        return task
+
+    def _note_end(self, task: asyncio.Task[None]) -> None:
+        if task in self._tasks:
+            self._tasks.remove(task)
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
+            say = self.log.warning if isinstance(error, MongoError) else self.log.error
+            say(7200010, "Work of a shard's primary has failed", error=repr(error))
+
+    def end(self) -> None:
+        """End everything: a later primary recovers it from the log."""
+        for task in self._tasks:
+            task.cancel()
+        self._tasks = []
+        for change in list(self.running):  # some have not even begun
+            self.forget(change)
+
+    def start(
+        self, kind: Kind, context: object, document: Document, *, is_new: bool = True
+    ) -> Coordinator[Any]:
+        """Begin a change, or go on with one that another primary began."""
+        change = kind.make(self, context, kind, document, is_new=is_new)
+        self.running.append(change)
+
+        self.spawn(change.run())
+        return change
+
+    def forget(self, change: Coordinator[Any]) -> None:
+        """Take note that a change has ended here; those who wait still have been told already."""
+        change.fail(stepped_down_meanwhile())
+        self.operations.end(change.op)
+        if change in self.running:
+            self.running.remove(change)
+
+    def joinable(self, kind: Kind, document: Document) -> Coordinator[Any] | None:
+        """Return the same change where it is under way, with all that was asked for.
+
+        Only as long as its document is there: after that somebody may have undone its effect.
+        """
+        for change in self.running:
+            known = {name: change.document.get(name) for name in document}
+            if (
+                change.kind is kind
+                and change.stored() is not None
+                and (bson_codec.encode(known) == bson_codec.encode(document))
+            ):
+                return change
+        return None
+
+    async def carry_out(self, kind: Kind, context: object, document: Document) -> Document:
+        """Have a change made as a part of another one; return its answer."""
+        change = self.joinable(kind, document) or self.start(kind, context, document)
+        return await asyncio.shield(change.answer)
+
+    def resume(self, kinds: tuple[Kind, ...], context: object) -> None:
+        """Go on with all changes of these kinds that the log tells of."""
+        for name in dict.fromkeys(kind.collection for kind in kinds):
+            collection = self.storage.engine.collection("config", name)
+            for record in [] if collection is None else collection.scan(None, collection.count):
+                document = record.document()
+                kind = next(kind for kind in kinds if kind.has(document))
+                self.start(kind, context, document, is_new=False)

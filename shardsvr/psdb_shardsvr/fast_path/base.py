@@ -150,7 +150,7 @@ class FastPathCommand:
         """Ask what holds for an era."""
         member, routed = self.member, self._routed
         collection = member.engine.collection(known.db, known.target)
-        if routed is not None and member.sharding.versions.mismatch(known.ns, routed) is not None:
+        if routed is not None and member.versions.mismatch(known.ns, routed) is not None:
             known.lane = None  # the router may know better by the next time
             return False
         if collection is None or collection.options or collection.virtual:

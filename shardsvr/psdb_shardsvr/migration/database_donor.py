@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from bson.binary import Binary
 
@@ -16,11 +16,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import dropped
+from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.sharding import documents as names
 from psdb_store.records.collection import Collection
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.sharding.state import ShardingState
 
 Tell: TypeAlias = Callable[[Document], Awaitable[Document]]
 """Runs a command on the shard that the database moves to."""
@@ -28,24 +26,24 @@ _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 
 
-async def clone_database(state: ShardingState, op: Operation, args: Document) -> None:
+async def clone_database(migrations: Migrations, op: Operation, args: Document) -> None:
     """Copy the collections that are not sharded; nothing of them is written meanwhile."""
     from psdb_shardsvr.migration.donor import session_parts
 
     identifier, db = args["id"], args["database"]
-    section = state.sections.closed.get(db)
+    section = migrations.sharding.sections.closed.get(db)
     if section is None:
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{db} may be written to: it cannot be copied"
         )
     section.busy += 1
     try:
-        tell = partial(state.member.peers.hand_over, args["toHost"])
+        tell = partial(migrations.peers.hand_over, args["toHost"])
         sharded = args["sharded"]
         command: Document = {"_shardsvrArrive": 1, "id": identifier, "database": db}
         await tell({**command, "step": "begin", "sharded": sharded})
-        cloned = [one for one in state.member.engine.collections(db) if one.ns not in sharded]
-        for rows in await session_parts(state.member):  # a write retried there was done here
+        cloned = [one for one in migrations.storage.engine.collections(db) if one.ns not in sharded]
+        for rows in await session_parts(migrations.storage):  # a write retried there was done here
             await tell(
                 {"_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows}
             )
@@ -53,13 +51,15 @@ async def clone_database(state: ShardingState, op: Operation, args: Document) ->
         for collection in cloned:
             await _clone(op, tell, identifier, collection)
         await tell({**command, "step": "end"})
-        spec = state.records.find(names.COORDINATORS, identifier)
+        spec = migrations.sharding.records.find(names.COORDINATORS, identifier)
         if spec is None:
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this move of database {db} was given up"
             )
         moved = [{"ns": one.ns, "uuid": one.uuid} for one in cloned]
-        await state.records.write(put=[(names.COORDINATORS, {**spec, "cloned": moved})])
+        await migrations.sharding.records.write(
+            put=[(names.COORDINATORS, {**spec, "cloned": moved})]
+        )
     finally:
         section.busy -= 1
 
@@ -98,16 +98,16 @@ async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collect
 
 
 async def drop_what_has_left(
-    state: ShardingState, identifier: Any, database: Document | None
+    migrations: Migrations, identifier: Any, database: Document | None
 ) -> None:
     """Drop the collections that were copied, when the database has another primary shard now."""
-    spec = state.records.find(names.COORDINATORS, identifier)
-    if database is None or database["primary"] == state.member.identity.shard_name or spec is None:
+    spec = migrations.sharding.records.find(names.COORDINATORS, identifier)
+    if database is None or database["primary"] == migrations.identity.shard_name or spec is None:
         return
-    engine = state.member.engine
+    engine = migrations.storage.engine
     for row in spec.get("cloned", ()):
         db, _, name = row["ns"].partition(".")
         collection = engine.collection(db, name)
         if collection is not None and bytes(collection.uuid) == bytes(row["uuid"]):
-            await state.member.cursors.fail(row["ns"], dropped(collection))
-            await state.member.catalog.change(engine.drop_collection(collection, "migration"))
+            await migrations.cursors.fail(row["ns"], dropped(collection))
+            await migrations.catalog.change(engine.drop_collection(collection, "migration"))

@@ -7,50 +7,15 @@ or repeated can touch a database that has arrived.
 
 from __future__ import annotations
 
-import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_shardsvr.migration.context import Arrival, Migrations
 from psdb_shardsvr.migration.recipient import make_collection, note_session, put_copies
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.sharding.state import ShardingState
 
-
-class Arrival:
-    """A move of a database to here.
-
-    Attributes:
-        identifier: The move's id.
-        accepted: The config server has said that it is still open, and more may come.
-        made: Collections that were made for it.
-
-    """
-
-    __slots__ = ("accepted", "identifier", "made")
-
-    def __init__(self, identifier: bytes) -> None:
-        self.identifier = identifier
-        self.accepted = False
-        self.made: set[str] = set()
-
-
-class Arrivals:
-    """The moves to here.
-
-    Attributes:
-        latest: The one that was told of last, by database.
-        step: Held by each step of a move.
-
-    """
-
-    def __init__(self) -> None:
-        self.latest: dict[str, Arrival] = {}
-        self.step = asyncio.Lock()
-
-
-async def expect_database(state: ShardingState, args: Document) -> None:
+async def expect_database(migrations: Migrations, args: Document) -> None:
     """Begin to take a database, with nothing left of what an earlier move brought.
 
     Raises:
@@ -58,35 +23,35 @@ async def expect_database(state: ShardingState, args: Document) -> None:
 
     """
     db, identifier = args["database"], args["id"]
-    known = state.arrivals.latest.get(db)
+    known = migrations.arrivals.latest.get(db)
     if known is not None and known.identifier == bytes(identifier) and known.accepted:
         return  # the command was sent twice
-    state.arrivals.latest[db] = arrival = Arrival(bytes(identifier))
-    reply = await state.member.peers.config.command(
+    migrations.arrivals.latest[db] = arrival = Arrival(bytes(identifier))
+    reply = await migrations.peers.config.command(
         "admin",
         {
             "_configsvrGetOwnership": 1,
             "ns": db,
-            "shard": state.member.identity.shard_name,
+            "shard": migrations.identity.shard_name,
             "id": identifier,
         },
     )
-    if reply.get("outcome") is not None or db in state.sections.closed:
+    if reply.get("outcome") is not None or db in migrations.sharding.sections.closed:
         raise _unexpected(db)
-    async with state.arrivals.step:
-        _arrival(state, db, identifier, accepted=False)
+    async with migrations.arrivals.step:
+        _arrival(migrations, db, identifier, accepted=False)
         sharded = args.get("sharded", ())
-        for collection in list(state.member.engine.collections(db)):
+        for collection in list(migrations.storage.engine.collections(db)):
             if collection.ns not in sharded:
-                dropping = state.member.engine.drop_collection(collection, "migration")
-                await state.member.catalog.change(dropping)
-                _arrival(state, db, identifier, accepted=False)
+                dropping = migrations.storage.engine.drop_collection(collection, "migration")
+                await migrations.catalog.change(dropping)
+                _arrival(migrations, db, identifier, accepted=False)
         arrival.accepted = True
 
 
-def _arrival(state: ShardingState, db: str, identifier: Any, *, accepted: bool = True) -> Arrival:
+def _arrival(migrations: Migrations, db: str, identifier: Any, *, accepted: bool = True) -> Arrival:
     """Return the move under way; 117 when it is another one, or none."""
-    arrival = state.arrivals.latest.get(db)
+    arrival = migrations.arrivals.latest.get(db)
     if arrival is None or arrival.identifier != bytes(identifier):
         raise _unexpected(db)
     if accepted and not arrival.accepted:
@@ -100,52 +65,61 @@ def _unexpected(db: str) -> MongoError:
     )
 
 
-def expect_no_more(state: ShardingState, args: Document) -> None:
+def expect_no_more(migrations: Migrations, args: Document) -> None:
     """Take no more copies of a move: all have come."""
-    arrival = state.arrivals.latest.get(args["database"])
+    arrival = migrations.arrivals.latest.get(args["database"])
     if arrival is not None and arrival.identifier == bytes(args["id"]):
         arrival.accepted = False
 
 
-async def forget_copies(state: ShardingState, args: Document) -> None:
+async def forget_copies(migrations: Migrations, args: Document) -> None:
     """Drop what a move has brought that was fenced, unless another one has begun."""
     db, identifier = args["database"], bytes(args["id"])
-    async with state.arrivals.step:
-        arrival = state.arrivals.latest.get(db)
+    async with migrations.arrivals.step:
+        arrival = migrations.arrivals.latest.get(db)
         if arrival is None or arrival.identifier != identifier:
             return
         arrival.accepted = False
-        engine = state.member.engine
+        engine = migrations.storage.engine
         for ns in sorted(arrival.made):
             collection = engine.collection(db, ns.partition(".")[2])
-            if collection is not None and state.arrivals.latest.get(db) is arrival:
-                await state.member.catalog.change(engine.drop_collection(collection, "migration"))
+            if collection is not None and migrations.arrivals.latest.get(db) is arrival:
+                await migrations.catalog.change(engine.drop_collection(collection, "migration"))
         arrival.made.clear()
 
 
-async def make_copy(state: ShardingState, args: Document) -> None:
+async def make_copy(migrations: Migrations, args: Document) -> None:
     """Make a collection of a database that moves here."""
     ns = args["ns"]
-    async with state.arrivals.step:
-        arrival = _arrival(state, ns.partition(".")[0], args["id"])
+    async with migrations.arrivals.step:
+        arrival = _arrival(migrations, ns.partition(".")[0], args["id"])
         if ns not in arrival.made:
-            await make_collection(state, ns, args["uuid"], args["options"], args["indexes"])
+            await make_collection(
+                migrations.storage,
+                migrations.catalog,
+                ns,
+                args["uuid"],
+                args["options"],
+                args["indexes"],
+            )
             arrival.made.add(ns)
 
 
-async def take(state: ShardingState, args: Document) -> None:
+async def take(migrations: Migrations, args: Document) -> None:
     """Take copies of a collection that moves here as a whole, and what sessions have done."""
     db, _, name = args["ns"].partition(".")
 
     def check() -> None:
-        _arrival(state, db, args["id"])
+        _arrival(migrations, db, args["id"])
 
     check()
     for row in args.get("sessions", ()):
-        note_session(state, row)
+        note_session(migrations.storage, row)
     if "documents" not in args:
         return
-    collection = state.member.engine.collection(db, name)
+    collection = migrations.storage.engine.collection(db, name)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"{args['ns']} was dropped")
-    await put_copies(state, collection, bytes(args["documents"]), check)
+    await put_copies(
+        migrations.sharding, migrations.storage, collection, bytes(args["documents"]), check
+    )

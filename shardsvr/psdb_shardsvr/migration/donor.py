@@ -19,7 +19,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate, islice
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from bson.binary import Binary
 from bson.int64 import Int64
@@ -29,21 +29,19 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.coordination.coordinator import Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Kind, Phase, PrimaryOnlyService
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.cloning import records_in, size_of
+from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.recipient import NOT_UNDER_WAY
+from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.critical_sections import SectionHolder
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_store.log.entry import LogEntry
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import Run
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
-    from psdb_shardsvr.sharding.state import ShardingState
 
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _BATCH_DOCUMENTS: Final = 4096
@@ -91,8 +89,16 @@ class MigrationSource(SectionHolder):
     `toShard`, `toHost` and more.
     """
 
-    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
-        super().__init__(member, kind, document, is_new=is_new)
+    def __init__(
+        self,
+        service: PrimaryOnlyService,
+        context: Migrations,
+        kind: Kind,
+        document: Document,
+        *,
+        is_new: bool,
+    ) -> None:
+        super().__init__(service, context, kind, document, is_new=is_new)
         self.id: Binary = document["_id"]
         self.counts = {"cloned": 0, "clonedBytes": 0, "catchup": 0}
         self.result = {"counts": self.counts}
@@ -111,7 +117,9 @@ class MigrationSource(SectionHolder):
     def fail(self, error: Exception) -> None:
         """Tell those who wait, and the log."""
         if not self.answer.done():
-            self.state.log.warning(23899, "Migration failed", namespace=self.ns, error=str(error))
+            self.context.sharding.log.warning(
+                23899, "Migration failed", namespace=self.ns, error=str(error)
+            )
         super().fail(error)
 
     # -- phases ------------------------------------------------------------------------------------
@@ -124,7 +132,7 @@ class MigrationSource(SectionHolder):
 
     async def clone(self) -> None:
         """Have the recipient take copies, until little is left; then close the section."""
-        engine, part = self.member.engine, self._part
+        engine, part = self.context.storage.engine, self._part
         self._at = engine.commit_index
         self._unpin = engine.log_reader.pin(self._at)
         await self._start_recipient(part)
@@ -133,7 +141,7 @@ class MigrationSource(SectionHolder):
         self.close_section()
         with self._opened_on_error():
             await self.writers_end(_WRITERS_SECONDS)
-            if self.state.ownership(self.ns) is not part.own:
+            if self.context.sharding.ownership(self.ns) is not part.own:
                 self._check()
 
     async def hand_over(self) -> None:
@@ -142,28 +150,30 @@ class MigrationSource(SectionHolder):
         Nothing of the collection is written meanwhile.
         """
         with self._opened_on_error():  # nobody else commits it
-            await self._send_changes(self._part, self.member.engine.log_end)
+            await self._send_changes(self._part, self.context.storage.engine.log_end)
             await self._commit()
         await self._take_over()
 
     async def learn_outcome(self) -> None:
         """Fence the migration: it is given up, unless it turns out to be committed."""
         committed = (
-            await outcomes.fence(self.state, self.id) == "committed"
+            await outcomes.fence(self.context, self.id) == "committed"
             if self.is_new
-            else await is_committed(self.state, self.document)
+            else await is_committed(self.context, self.document)
         )
         if committed:
             await self._take_over()
             return
         self.open_section()
-        self.state.service.spawn(tell_recipient(self.state, self.document, committed=False))
+        self.context.coordinators.spawn(
+            tell_recipient(self.context, self.document, committed=False)
+        )
 
     async def _take_over(self) -> None:
         """Learn what is owned now that the migration is committed; open the section."""
-        await finish(self.state, self.document)
+        await finish(self.context, self.document)
         self.open_section()
-        await tell_recipient(self.state, self.document, committed=True)
+        await tell_recipient(self.context, self.document, committed=True)
 
     @contextmanager
     def _opened_on_error(self) -> Iterator[None]:
@@ -180,13 +190,13 @@ class MigrationSource(SectionHolder):
         try:
             return self._check()
         except MongoError:
-            await self.state.refresh(self.ns)
+            await self.context.sharding.refresh(self.ns)
             return self._check()
 
     def _check(self) -> Part:
         db, _, name = self.ns.partition(".")
-        own = self.state.ownership(self.ns)
-        collection = self.member.engine.collection(db, name)
+        own = self.context.sharding.ownership(self.ns)
+        collection = self.context.storage.engine.collection(db, name)
         if own is None or collection is None or bytes(own.row["uuid"]) != self.document["uuid"]:
             raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Namespace {self.ns} is not sharded here")
         part = Part(collection, own, self.document["range"])
@@ -217,7 +227,7 @@ class MigrationSource(SectionHolder):
 
     async def _to_recipient(self, command: Document) -> Document:
         try:
-            return await self.state.member.peers.hand_over(self.document["toHost"], command)
+            return await self.context.peers.hand_over(self.document["toHost"], command)
         except MongoError as error:
             # Its code would be taken for this shard's own.
             lost = error.code in RETRYABLE_CODES or error.code == NOT_UNDER_WAY
@@ -240,12 +250,12 @@ class MigrationSource(SectionHolder):
                 "indexes": indexes,
                 "key": own.pattern.spec,
                 "range": self.document["range"],
-                "fromShard": self.member.identity.shard_name,
+                "fromShard": self.context.identity.shard_name,
                 "epoch": own.version.epoch,
                 "timestamp": own.version.timestamp,
             }
         )
-        await self._send([], [], await session_rows(self.member))
+        await self._send([], [], await session_rows(self.context.storage))
 
     async def _send(
         self, records: list[Record], removed: list[Any], sessions: list[_SessionRow]
@@ -293,7 +303,7 @@ class MigrationSource(SectionHolder):
     async def _catch_up(self, part: Part) -> None:
         """Send what has changed since, until little is left."""
         for _ in range(_CATCH_UP_ROUNDS):
-            end = self.member.engine.log_end
+            end = self.context.storage.engine.log_end
             sent = end - self._at
             await self._send_changes(part, end)
             if sent < _CATCH_UP_ENTRIES:
@@ -301,7 +311,7 @@ class MigrationSource(SectionHolder):
 
     async def _send_changes(self, part: Part, end: int) -> None:
         """Send the changes of the log's entries up to `end`."""
-        engine = self.member.engine
+        engine = self.context.storage.engine
         await engine.committed(end)
         while self._at < end:
             entries = await engine.log_reader.read(self._at, min(_LOG_SLICE, end - self._at))
@@ -349,7 +359,7 @@ class MigrationSource(SectionHolder):
     async def _commit(self) -> None:
         """Ask for the commit; an answer that does not come is found out by the fence."""
         try:
-            await self.state.member.peers.config.command(
+            await self.context.peers.config.command(
                 "admin",
                 {
                     "_configsvrCommitMigration": 1,
@@ -357,18 +367,18 @@ class MigrationSource(SectionHolder):
                     "ns": self.ns,
                     "uuid": Binary(self.document["uuid"], 4),
                     "range": self.document["range"],
-                    "fromShard": self.member.identity.shard_name,
+                    "fromShard": self.context.identity.shard_name,
                     "toShard": self.document["toShard"],
                 },
             )
         except MongoError as error:
-            if await outcomes.fence(self.state, self.id) == "aborted":
+            if await outcomes.fence(self.context, self.id) == "aborted":
                 raise MongoError(
                     Code.OPERATION_FAILED, f"the migration was not committed: {error}"
                 ) from error
 
 
-async def session_rows(member: Member) -> list[_SessionRow]:
+async def session_rows(storage: Storage) -> list[_SessionRow]:
     """Return what all sessions have done, once that is committed.
 
     A recipient keeps it even where the move fails, and answers retries by it: a write that was
@@ -376,15 +386,15 @@ async def session_rows(member: Member) -> list[_SessionRow]:
     """
     rows = [
         (lsid, record.txn_number, record.runs)
-        for lsid, record in member.engine.sessions.snapshot().items()
+        for lsid, record in storage.engine.sessions.snapshot().items()
     ]
-    await member.engine.committed(member.engine.log_end)
+    await storage.engine.committed(storage.engine.log_end)
     return rows
 
 
-async def session_parts(member: Member) -> Iterator[list[Document]]:
+async def session_parts(storage: Storage) -> Iterator[list[Document]]:
     """Give what all sessions have done, as a recipient notes it, in messages of bounded size."""
-    parts = _by_size(await session_rows(member), _session_bytes)
+    parts = _by_size(await session_rows(storage), _session_bytes)
     return ([_session_document(*row) for row in rows] for rows in parts)
 
 
@@ -412,17 +422,17 @@ def _by_size(items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
         start = end
 
 
-async def is_committed(state: ShardingState, spec: Document) -> bool:
+async def is_committed(migrations: Migrations, spec: Document) -> bool:
     """Tell, for ever, how a migration ended whose donor was lost.
 
     An outcome may have been forgotten since. What is owned does not change any more once the
     fence is there, so it tells as well: a range that is not given away is owned.
     """
-    if await outcomes.fence(state, spec["_id"]) == "committed":
+    if await outcomes.fence(migrations, spec["_id"]) == "committed":
         return True
     while True:
         try:
-            row = (await state.news_of(spec["ns"])).get("ownership")
+            row = (await migrations.sharding.news_of(spec["ns"])).get("ownership")
             break
         except MongoError:
             await asyncio.sleep(_RETRY_SECONDS)
@@ -433,45 +443,45 @@ async def is_committed(state: ShardingState, spec: Document) -> bool:
     return bytes(own.row["uuid"]) == spec["uuid"] and not own.ranges.covers(low, high)
 
 
-async def finish(state: ShardingState, spec: Document) -> None:
+async def finish(migrations: Migrations, spec: Document) -> None:
     """Take over the outcome of a migration that is committed, in one entry."""
-    ns, member = spec["ns"], state.member
+    ns = spec["ns"]
     while True:
         try:
-            reply = await state.news_of(ns)
+            reply = await migrations.sharding.news_of(ns)
             break
         except MongoError:
             await asyncio.sleep(_RETRY_SECONDS)
-    await state.records.ready()
+    await migrations.sharding.records.ready()
     task: Document = {
         "_id": spec["_id"],
         "nss": ns,
         "collectionUuid": Binary(spec["uuid"], 4),
-        "donorShardId": member.identity.shard_name,
+        "donorShardId": migrations.identity.shard_name,
         "range": spec["range"],
         "keyPattern": spec["keyPattern"],
         "whenToClean": "delayed",
-        "timestamp": member.clock.tick(),
+        "timestamp": migrations.clock.tick(),
     }
-    engine = member.engine
+    engine = migrations.storage.engine
     with engine.unit() as unit:
-        state.note_ownership(unit, ns, reply.get("ownership"))
-        state.records.put(unit, names.DELETIONS, task)
-        state.records.remove(unit, names.COORDINATORS, spec["_id"])
+        migrations.sharding.note_ownership(unit, ns, reply.get("ownership"))
+        migrations.sharding.records.put(unit, names.DELETIONS, task)
+        migrations.sharding.records.remove(unit, names.COORDINATORS, spec["_id"])
         unit.commit()
     await engine.committed(engine.log_end)
-    state.wake.set()
+    migrations.wake.set()
 
 
-async def tell_recipient(state: ShardingState, spec: Document, *, committed: bool) -> None:
+async def tell_recipient(migrations: Migrations, spec: Document, *, committed: bool) -> None:
     """Tell the outcome; a recipient that does not hear it finds it out by itself."""
     try:
-        await state.member.peers.hand_over(
+        await migrations.peers.hand_over(
             spec["toHost"],
             {"_shardsvrReceiveEnd": 1, "id": spec["_id"], "ns": spec["ns"], "committed": committed},
         )
     except MongoError as error:
-        state.log.warning(
+        migrations.sharding.log.warning(
             5899113, "The recipient was not told a migration's outcome", error=str(error)
         )
 

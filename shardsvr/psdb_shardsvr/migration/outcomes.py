@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from bson.binary import Binary
 
 from psdb_base.errors import MongoError
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.sharding.state import ShardingState
+from psdb_shardsvr.migration.context import Migrations
 
 _RETRY_SECONDS: Final = 0.5
 
 
-async def fence(state: ShardingState, identifier: Binary) -> str:
+async def fence(migrations: Migrations, identifier: Binary) -> str:
     """Return a change's outcome, `committed` or `aborted`; not committed yet, it never will be."""
     while True:
         try:
-            reply = await state.member.peers.config.command(
+            reply = await migrations.peers.config.command(
                 "admin", {"_configsvrFenceMigration": 1, "id": identifier}
             )
         except MongoError as error:
-            state.log.warning(
+            migrations.sharding.log.warning(
                 5064600, "The outcome of a migration is not known yet", error=str(error)
             )
             await asyncio.sleep(_RETRY_SECONDS)

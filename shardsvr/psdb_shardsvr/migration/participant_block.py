@@ -9,19 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.coordination.coordinator import Kind, Phase, locked
+from psdb_shardsvr.coordination.coordinator import Kind, Phase
 from psdb_shardsvr.migration import outcomes, replacement
+from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.database_donor import drop_what_has_left
+from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.critical_sections import SectionHolder
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.sharding.state import ShardingState
+from psdb_shardsvr.sharding.state import ShardingState
 
 _WRITERS_SECONDS: Final = 30.0
 _BUSY_SECONDS: Final = 10.0
@@ -31,34 +30,38 @@ _SILENT_SECONDS: Final = 20.0
 """After so long without a step of the change its section is opened by the shard itself."""
 
 
-async def close(state: ShardingState, identifier: Any, ns: str) -> None:
+async def close(migrations: Migrations, identifier: Any, ns: str) -> None:
     """Close a section; a multi-document write that runs ends first."""
-    running = [one for one in state.service.running if one.document["_id"] == identifier]
-    change = running[0] if running else state.service.start(BLOCK, {"_id": identifier, "ns": ns})
+    running = [one for one in migrations.coordinators.running if one.document["_id"] == identifier]
+    change = (
+        running[0]
+        if running
+        else migrations.coordinators.start(BLOCK, migrations, {"_id": identifier, "ns": ns})
+    )
     await asyncio.shield(change.answer)
 
 
 async def _close(change: SectionHolder) -> bool:
-    state, ns = change.state, change.ns
-    await _end_others(state, ns)
-    if state.donates(ns):
+    migrations, ns = change.context, change.ns
+    await _end_others(migrations, ns)
+    if migrations.donates(ns):
         raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being changed already")
     change.close_section()
     await change.writers_end(_WRITERS_SECONDS)
     return True
 
 
-async def _end_others(state: ShardingState, ns: str) -> None:
+async def _end_others(migrations: Migrations, ns: str) -> None:
     """Fence a change that still keeps the section closed; wait a while for a migration.
 
     The config servers make one change at a time, so the other one is of a primary of theirs that
     is gone.
     """
-    for spec in state.records.all(names.COORDINATORS):
+    for spec in migrations.sharding.records.all(names.COORDINATORS):
         if spec["ns"] == ns and BLOCK.has(spec):
-            await outcomes.fence(state, spec["_id"])
-            await open_again(state, spec["_id"], ns)
-    section = state.sections.closed.get(ns)
+            await outcomes.fence(migrations, spec["_id"])
+            await open_again(migrations, spec["_id"], ns)
+    section = migrations.sharding.sections.closed.get(ns)
     if section is not None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_BUSY_SECONDS):
@@ -81,11 +84,11 @@ async def _hold(change: SectionHolder) -> None:
 
 
 async def _learn_end(change: SectionHolder) -> None:
-    await outcomes.fence(change.state, change.document["_id"])
-    await open_again(change.state, change.document["_id"], change.ns)
+    await outcomes.fence(change.context, change.document["_id"])
+    await open_again(change.context, change.document["_id"], change.ns)
 
 
-async def _news_of(state: ShardingState, ns: str) -> Document:
+async def _news_of(sharding: ShardingState, ns: str) -> Document:
     """Ask the config servers for as long as they change their primary.
 
     Who tells of a change's end may have just become it, and tells it once: connections to the one
@@ -94,7 +97,7 @@ async def _news_of(state: ShardingState, ns: str) -> Document:
     left = _NEWS_ATTEMPTS
     while True:
         try:
-            return await state.news_of(ns)
+            return await sharding.news_of(ns)
         except MongoError as error:
             left -= 1
             if not left or error.code not in RETRYABLE_CODES:
@@ -102,35 +105,35 @@ async def _news_of(state: ShardingState, ns: str) -> Document:
             await asyncio.sleep(_NEWS_PAUSE_SECONDS)
 
 
-async def open_again(state: ShardingState, identifier: Any, ns: str) -> None:
+async def open_again(migrations: Migrations, identifier: Any, ns: str) -> None:
     """Take over what the config server says now, and open the section."""
-    section = state.sections.closed.get(ns)
-    if state.records.find(names.COORDINATORS, identifier) is None:
+    section = migrations.sharding.sections.closed.get(ns)
+    if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
         return
-    reply = await _news_of(state, ns)
+    reply = await _news_of(migrations.sharding, ns)
     if "." not in ns:
-        await drop_what_has_left(state, identifier, reply.get("database"))
+        await drop_what_has_left(migrations, identifier, reply.get("database"))
     elif "replacement" in reply:
-        async with locked(state.member, f"replacement of {reply['replacement']['to']}"):
-            await replacement.carry_out(state, identifier, reply["replacement"])
-    await state.records.ready()
-    if state.records.find(names.COORDINATORS, identifier) is None:
+        async with migrations.coordinators.lock(f"replacement of {reply['replacement']['to']}"):
+            await replacement.carry_out(migrations, identifier, reply["replacement"])
+    await migrations.sharding.records.ready()
+    if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
         return  # somebody else was first
-    engine = state.member.engine
+    engine = migrations.storage.engine
     with engine.unit() as unit:
         if "." in ns:
-            before, row = state.ownership(ns), reply.get("ownership")
-            state.note_ownership(unit, ns, row)
+            before, row = migrations.sharding.ownership(ns), reply.get("ownership")
+            migrations.sharding.note_ownership(unit, ns, row)
             database = reply.get("database") or {}
-            if row is not None and database.get("primary") == state.member.identity.shard_name:
-                state.note_key(unit, ns, before, row)
+            if row is not None and database.get("primary") == migrations.identity.shard_name:
+                migrations.sharding.note_key(unit, ns, before, row)
         else:
-            state.note_database(unit, ns, reply.get("database"))
-        state.records.remove(unit, names.COORDINATORS, identifier)
+            migrations.sharding.note_database(unit, ns, reply.get("database"))
+        migrations.sharding.records.remove(unit, names.COORDINATORS, identifier)
         unit.commit()
     await engine.committed(engine.log_end)
     if section is not None:
-        state.sections.open(ns, section)
+        migrations.sharding.sections.open(ns, section)
 
 
 BLOCK = Kind(

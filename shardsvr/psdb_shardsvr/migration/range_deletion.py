@@ -12,13 +12,16 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.errors import MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
+from psdb_server.dispatch.operations import Operations
+from psdb_server.sessions.cursors import Cursors
+from psdb_shardsvr.core.role import ReplicationRole
+from psdb_shardsvr.migration import recipient
 from psdb_shardsvr.migration.cloning import records_in
+from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.ownership import DELETED_MAX
+from psdb_shardsvr.sharding.shard_filter import DELETED_MAX
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
-    from psdb_shardsvr.sharding.state import ShardingState
     from psdb_store.records.collection import Collection
 
 _NO_READERS: Final = frozenset(
@@ -48,8 +51,9 @@ _GIVEN_UP_SECONDS: Final = 15.0
 class Readers:
     """Who may still show documents of ranges that were given away."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, operations: Operations, cursors: Cursors) -> None:
+        self._operations = operations
+        self._cursors = cursors
         self._noted: dict[bytes, tuple[list[int] | None, list[int]]] = {}
 
     def are_left(self, task: Document) -> bool:
@@ -60,14 +64,13 @@ class Readers:
         is owned now.
         """
         identifier = bytes(task["_id"])
-        member = self._member
         noted = self._noted.get(identifier)
         if noted is None:
             noted = self._noted[identifier] = (
                 None,
                 [
                     op.opid
-                    for op in member.operations.running.values()
+                    for op in self._operations.running.values()
                     if op.connection is not None
                     and op.name not in _NO_READERS
                     and not op.name.startswith("_configsvr")
@@ -75,109 +78,125 @@ class Readers:
             )
         cursors, operations = noted
         if cursors is None:
-            if any(one in member.operations.running for one in operations):
+            if any(one in self._operations.running for one in operations):
                 return True
-            cursors = [c.id for c in member.cursors.open.values() if c.ns == task["nss"]]
+            cursors = [c.id for c in self._cursors.open.values() if c.ns == task["nss"]]
             self._noted[identifier] = (cursors, operations)
-        if any(one in member.cursors.open for one in cursors):
+        if any(one in self._cursors.open for one in cursors):
             return True
         del self._noted[identifier]
         return False
 
 
-async def delete_ranges(state: ShardingState) -> None:
-    """Delete the ranges that are not owned, one after the other, for ever."""
-    first_seen: dict[bytes, float] = {}
-    while True:
-        waiting = False
-        _give_up_silent(state)
-        try:
-            for task in state.records.all(names.DELETIONS) if state.member.is_primary else ():
-                waiting = True
-                if task.get("pending"):
-                    await _look_at_pending(state, task, first_seen)
-                elif await delete_range(state, task):
-                    first_seen.pop(bytes(task["_id"]), None)
-        except MongoError as error:
-            state.log.warning(22051, "A range deletion failed", error=str(error))
-        state.wake.clear()
-        try:
-            async with asyncio.timeout(_WAITING_SECONDS if waiting else _IDLE_SECONDS):
-                await state.wake.wait()
-        except TimeoutError:
-            pass
+class RangeDeleter:
+    """The background task that deletes orphaned ranges."""
 
+    def __init__(
+        self, migrations: Migrations, role: ReplicationRole, operations: Operations
+    ) -> None:
+        self._migrations = migrations
+        self._role = role
+        self._operations = operations
+        self._readers = Readers(operations, migrations.cursors)
 
-def _give_up_silent(state: ShardingState) -> None:
-    """Expect nothing more of a donor that has sent nothing for long."""
-    now = state.member.world.clock.monotonic()
-    for identifier, known in list(state.incoming.items()):
-        if now - known.seen > _GIVEN_UP_SECONDS:
-            state.incoming.pop(identifier)
+    async def run(self) -> None:
+        """Delete the ranges that are not owned, one after the other, for ever."""
+        first_seen: dict[bytes, float] = {}
+        while True:
+            waiting = False
+            self._give_up_silent()
+            try:
+                for task in (
+                    self._migrations.sharding.records.all(names.DELETIONS)
+                    if self._role.is_primary
+                    else ()
+                ):
+                    waiting = True
+                    if task.get("pending"):
+                        await self._look_at_pending(task, first_seen)
+                    elif await self.delete_range(task):
+                        first_seen.pop(bytes(task["_id"]), None)
+            except MongoError as error:
+                self._migrations.sharding.log.warning(
+                    22051, "A range deletion failed", error=str(error)
+                )
+            self._migrations.wake.clear()
+            try:
+                async with asyncio.timeout(_WAITING_SECONDS if waiting else _IDLE_SECONDS):
+                    await self._migrations.wake.wait()
+            except TimeoutError:
+                pass
 
+    def _give_up_silent(self) -> None:
+        """Expect nothing more of a donor that has sent nothing for long."""
+        now = self._migrations.world.clock.monotonic()
+        for identifier, known in list(self._migrations.incoming.items()):
+            if now - known.seen > _GIVEN_UP_SECONDS:
+                self._migrations.incoming.pop(identifier)
 
-async def _look_at_pending(
-    state: ShardingState, task: Document, first_seen: dict[bytes, float]
-) -> None:
-    """Find out the outcome of a migration to here that has been silent for a while."""
-    from psdb_shardsvr.migration import recipient
+    async def _look_at_pending(self, task: Document, first_seen: dict[bytes, float]) -> None:
+        """Find out the outcome of a migration to here that has been silent for a while."""
+        identifier = bytes(task["_id"])
+        now = self._migrations.world.clock.monotonic()
+        since = first_seen.setdefault(identifier, now)
+        if identifier in self._migrations.incoming:
+            first_seen[identifier] = now
+        elif now - since > _SILENT_SECONDS:
+            await recipient.resolve(self._migrations, task)
 
-    identifier = bytes(task["_id"])
-    now = state.member.world.clock.monotonic()
-    since = first_seen.setdefault(identifier, now)
-    if identifier in state.incoming:
-        first_seen[identifier] = now
-    elif now - since > _SILENT_SECONDS:
-        await recipient.resolve(state, task)
+    async def delete_range(self, task: Document) -> bool:
+        """Delete a range; False when somebody still reads it."""
+        pattern = KeyPattern(task["keyPattern"])
+        low, high = (pattern.bound_key(task["range"][side]) for side in ("min", "max"))
+        collection = self._migrations.storage.engine.catalog.by_uuid.get(
+            bytes(task["collectionUuid"])
+        )
+        if collection is not None:
+            if self._readers.are_left(task):
+                return False
+            await self._announce(task)
+            op = self._operations.begin(None, "rangeDeleter", collection.db)
+            try:
+                async for found in records_in(collection, pattern, low, high, op.checkpoint):
+                    if collection.dropped:
+                        break
+                    await self._delete(collection, found)
+            finally:
+                self._operations.end(op)
+        await self._migrations.sharding.records.write(remove=[(names.DELETIONS, task["_id"])])
+        return True
 
+    async def _announce(self, task: Document) -> None:
+        """Note that a range begins to be deleted, for readers on the other members."""
+        known = self._migrations.sharding.records.find(names.DELETED, task["nss"]) or {
+            "_id": task["nss"],
+            "ranges": [],
+        }
+        rows = [row for row in known["ranges"] if row["id"] != task["_id"]]
+        row: Document = {
+            "id": task["_id"],
+            "min": task["range"]["min"],
+            "max": task["range"]["max"],
+        }
+        await self._migrations.sharding.records.write(
+            put=[(names.DELETED, {**known, "ranges": [*rows, row][-DELETED_MAX:]})]
+        )
 
-async def delete_range(state: ShardingState, task: Document) -> bool:
-    """Delete a range; False when somebody still reads it."""
-    member = state.member
-    pattern = KeyPattern(task["keyPattern"])
-    low, high = (pattern.bound_key(task["range"][side]) for side in ("min", "max"))
-    collection = member.engine.catalog.by_uuid.get(bytes(task["collectionUuid"]))
-    if collection is not None:
-        if state.readers.are_left(task):
-            return False
-        await _announce(state, task)
-        op = member.internal_operation("rangeDeleter", collection.db)
-        try:
-            async for found in records_in(collection, pattern, low, high, op.checkpoint):
-                if collection.dropped:
-                    break
-                await _delete(state, collection, found)
-        finally:
-            member.operations.end(op)
-    await state.records.write(remove=[(names.DELETIONS, task["_id"])])
-    return True
-
-
-async def _announce(state: ShardingState, task: Document) -> None:
-    """Note that a range begins to be deleted, for readers on the other members."""
-    known = state.records.find(names.DELETED, task["nss"]) or {"_id": task["nss"], "ranges": []}
-    rows = [row for row in known["ranges"] if row["id"] != task["_id"]]
-    row: Document = {"id": task["_id"], "min": task["range"]["min"], "max": task["range"]["max"]}
-    await state.records.write(
-        put=[(names.DELETED, {**known, "ranges": [*rows, row][-DELETED_MAX:]})]
-    )
-
-
-async def _delete(state: ShardingState, collection: Collection, found: list[Any]) -> None:
-    """Delete records that are still there and not owned."""
-    engine = state.member.engine
-    for at in range(0, len(found), _DELETE_DOCUMENTS):
-        while collection.busy is not None:
-            await collection.busy
-        if collection.dropped:
-            return
-        own = state.ownership(collection.ns)
-        with engine.unit("rangeDeletion") as unit:
-            for record in found[at : at + _DELETE_DOCUMENTS]:
-                latest = collection.get(record.rid)
-                if latest is None or (own is not None and own.owns(latest.document())):
-                    continue
-                unit.delete(collection, latest)
-            unit.commit()
-        await engine.committed(engine.log_end)
-        await asyncio.sleep(0)
+    async def _delete(self, collection: Collection, found: list[Any]) -> None:
+        """Delete records that are still there and not owned."""
+        engine = self._migrations.storage.engine
+        for at in range(0, len(found), _DELETE_DOCUMENTS):
+            while collection.busy is not None:
+                await collection.busy
+            if collection.dropped:
+                return
+            own = self._migrations.sharding.ownership(collection.ns)
+            with engine.unit("rangeDeletion") as unit:
+                for record in found[at : at + _DELETE_DOCUMENTS]:
+                    latest = collection.get(record.rid)
+                    if latest is None or (own is not None and own.owns(latest.document())):
+                        continue
+                    unit.delete(collection, latest)
+                unit.commit()
+            await engine.committed(engine.log_end)
+            await asyncio.sleep(0)

@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.binary import Binary
 
@@ -19,14 +18,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
+from psdb_shardsvr.migration.context import Incoming, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.state import ShardingState
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.sharding.state import ShardingState
 
 NOT_UNDER_WAY: Final = Code.COMMAND_FAILED
 """A recipient's answer about a migration that another primary of it had begun to take."""
@@ -36,65 +36,49 @@ _LOOK_SECONDS: Final = 0.05
 _CLAIMED_SECONDS_MAX: Final = 5.0
 
 
-@dataclass(slots=True)
-class Incoming:
-    """A migration to here under way.
-
-    Attributes:
-        ns: The collection.
-        donor: The shard that gives.
-        seen: When it last sent something, by the monotonic clock.
-        measurements: What has come of a time-series collection.
-
-    """
-
-    ns: str
-    donor: str
-    seen: float
-    measurements: Copies | None = None
-
-
-async def start(state: ShardingState, args: Document) -> None:
+async def start(migrations: Migrations, args: Document) -> None:
     """Get ready for a migration: the collection, its indexes, the pending range deletion."""
     ns, identifier = args["ns"], args["id"]
-    await settle_incoming(state, besides=bytes(identifier))
-    for busy, known in list(state.incoming.items()):
+    await settle_incoming(migrations, besides=bytes(identifier))
+    for busy, known in list(migrations.incoming.items()):
         if busy != bytes(identifier) and known.donor == args["fromShard"]:
             # A shard donates once at a time: it has given the other one up, or stepped down.
-            state.incoming.pop(busy)
-            task = state.records.find(names.DELETIONS, Binary(busy, 4))
+            migrations.incoming.pop(busy)
+            task = migrations.sharding.records.find(names.DELETIONS, Binary(busy, 4))
             if task is not None:
-                state.service.spawn(resolve(state, task))
-    busy_with = next(iter(state.incoming), bytes(identifier))
-    if state.donating is not None or busy_with != bytes(identifier):
+                migrations.coordinators.spawn(resolve(migrations, task))
+    busy_with = next(iter(migrations.incoming), bytes(identifier))
+    if migrations.donating is not None or busy_with != bytes(identifier):
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS, "another migration of this shard is under way"
         )
-    now = state.member.world.clock.monotonic()
-    state.incoming[bytes(identifier)] = Incoming(ns, args["fromShard"], now)
+    now = migrations.world.clock.monotonic()
+    migrations.incoming[bytes(identifier)] = Incoming(ns, args["fromShard"], now)
     try:
-        await _prepare(state, args)
+        await _prepare(migrations, args)
     except BaseException:
-        state.incoming.pop(bytes(identifier), None)
+        migrations.incoming.pop(bytes(identifier), None)
         raise
 
 
-async def _prepare(state: ShardingState, args: Document) -> None:
+async def _prepare(migrations: Migrations, args: Document) -> None:
     ns = args["ns"]
     pattern = KeyPattern(args["key"])
     low, high = (pattern.bound_key(args["range"][side]) for side in ("min", "max"))
-    own = state.ownership(ns)
+    own = migrations.sharding.ownership(ns)
     if own is not None and own.ranges.overlaps(low, high):
-        await state.refresh(ns)
-        own = state.ownership(ns)
+        await migrations.sharding.refresh(ns)
+        own = migrations.sharding.ownership(ns)
         if own is not None and own.ranges.overlaps(low, high):
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS,
                 f"this shard owns a part of the range to be moved of {ns}",
             )
-    await _wait_for_deletions(state, ns, pattern, low, high, bytes(args["id"]))
-    await make_collection(state, ns, args["uuid"], args["options"], args["indexes"])
-    await state.records.write(
+    await _wait_for_deletions(migrations, ns, pattern, low, high, bytes(args["id"]))
+    await make_collection(
+        migrations.storage, migrations.catalog, ns, args["uuid"], args["options"], args["indexes"]
+    )
+    await migrations.sharding.records.write(
         put=[
             (
                 names.DELETIONS,
@@ -106,7 +90,7 @@ async def _prepare(state: ShardingState, args: Document) -> None:
                     "range": args["range"],
                     "keyPattern": args["key"],
                     "whenToClean": "now",
-                    "timestamp": state.member.clock.tick(),
+                    "timestamp": migrations.clock.tick(),
                     "pending": True,
                 },
             )
@@ -115,18 +99,18 @@ async def _prepare(state: ShardingState, args: Document) -> None:
 
 
 async def _wait_for_deletions(
-    state: ShardingState, ns: str, pattern: KeyPattern, low: bytes, high: bytes, own: bytes
+    migrations: Migrations, ns: str, pattern: KeyPattern, low: bytes, high: bytes, own: bytes
 ) -> None:
     """Wait until no deletion is left that overlaps the range: it would take the copies away."""
     key = pattern.bound_key
     for _ in range(int(_DELETION_SECONDS / _LOOK_SECONDS)):
         if not any(
             key(task["range"]["min"]) < high and low < key(task["range"]["max"])
-            for task in state.tasks(ns)
+            for task in migrations.sharding.tasks(ns)
             if bytes(task["_id"]) != own
         ):
             return
-        state.wake.set()
+        migrations.wake.set()
         await asyncio.sleep(_LOOK_SECONDS)
     raise MongoError(
         Code.CHUNK_RANGE_CLEANUP_PENDING,
@@ -135,54 +119,59 @@ async def _wait_for_deletions(
 
 
 async def make_collection(
-    state: ShardingState, ns: str, uuid: Any, options: Document, indexes: list[Document]
+    storage: Storage,
+    catalog: LocalCatalog,
+    ns: str,
+    uuid: Any,
+    options: Document,
+    indexes: list[Document],
 ) -> Collection:
     """Make a part of a sharded collection here, with uuid, options and indexes of the others."""
-    member = state.member
     db, _, name = ns.partition(".")
-    collection: Collection | None = member.engine.collection(db, name)
+    collection: Collection | None = storage.engine.collection(db, name)
     if collection is not None and bytes(collection.uuid) != bytes(uuid):
         if collection.count:
             raise MongoError(
                 Code.INVALID_UUID, f"another collection {ns} with documents is on this shard"
             )
-        await member.catalog.change(member.engine.drop_collection(collection, "migration"))
+        await catalog.change(storage.engine.drop_collection(collection, "migration"))
         collection = None
     if collection is None:
-        collection = await member.catalog.change(
-            member.engine.create_collection(db, name, options, bytes(uuid), "migration")
+        collection = await catalog.change(
+            storage.engine.create_collection(db, name, options, bytes(uuid), "migration")
         )
     for spec in indexes:
-        await member.catalog.change(member.engine.create_index(collection, spec))
+        await catalog.change(storage.engine.create_index(collection, spec))
     return collection
 
 
-async def take(state: ShardingState, args: Document) -> None:
+async def take(migrations: Migrations, args: Document) -> None:
     """Take a batch: documents as they are now, `_id`s of those that are gone, sessions."""
-    found = state.incoming.get(bytes(args["id"]))
+    found = migrations.incoming.get(bytes(args["id"]))
     if found is None:
         raise _not_under_way()
     db, _, name = found.ns.partition(".")
-    member = state.member
-    found.seen = member.world.clock.monotonic()
-    collection = member.engine.collection(db, name)
+    found.seen = migrations.world.clock.monotonic()
+    collection = migrations.storage.engine.collection(db, name)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"{found.ns} was dropped")
 
     def check() -> None:
-        if state.incoming.get(bytes(args["id"])) is not found:
+        if migrations.incoming.get(bytes(args["id"])) is not found:
             raise _not_under_way()
 
     removed = [row["_id"] for row in args["removed"]]
     if collection.is_timeseries:
-        found.measurements = found.measurements or Copies(member.engine, collection)
+        found.measurements = found.measurements or Copies(migrations.storage.engine, collection)
         await found.measurements.take({"origins": [], **args, "changed": removed}, check)
     else:
-        await put_copies(state, collection, bytes(args["documents"]), check)
+        await put_copies(
+            migrations.sharding, migrations.storage, collection, bytes(args["documents"]), check
+        )
         check()
-        _remove_all(state, collection, removed)
+        _remove_all(migrations.sharding, migrations.storage, collection, removed)
     for row in args["sessions"]:
-        note_session(state, row)
+        note_session(migrations.storage, row)
 
 
 def _not_under_way() -> MongoError:
@@ -190,7 +179,11 @@ def _not_under_way() -> MongoError:
 
 
 async def put_copies(
-    state: ShardingState, collection: Collection, blob: bytes, check: Callable[[], None]
+    sharding: ShardingState,
+    storage: Storage,
+    collection: Collection,
+    blob: bytes,
+    check: Callable[[], None],
 ) -> None:
     """Insert or replace documents, given one after the other, by their `_id`.
 
@@ -198,9 +191,11 @@ async def put_copies(
     """
     raws = list(bson_codec.split(blob))
     for at in range(0, len(raws), _UNIT_DOCUMENTS):
-        await state.member.engine.room()
+        await storage.engine.room()
         check()
-        while (claimed := _put_all(state, collection, raws[at : at + _UNIT_DOCUMENTS])) is not None:
+        while (
+            claimed := _put_all(sharding, storage, collection, raws[at : at + _UNIT_DOCUMENTS])
+        ) is not None:
             await _end_of(claimed)
             check()
         await asyncio.sleep(0)
@@ -219,11 +214,11 @@ async def _end_of(claimed: IntentConflictError) -> None:
 
 
 def _put_all(
-    state: ShardingState, collection: Collection, raws: list[bytes]
+    sharding: ShardingState, storage: Storage, collection: Collection, raws: list[bytes]
 ) -> IntentConflictError | None:
     """Put documents in one unit; return what stands in the way of the others, if something does."""
-    own = state.ownership(collection.ns)
-    unit = state.member.engine.unit("migration")
+    own = sharding.ownership(collection.ns)
+    unit = storage.engine.unit("migration")
     try:
         if insert_copies(unit, collection, raws):
             return None
@@ -247,10 +242,12 @@ def _put_all(
     return None
 
 
-def _remove_all(state: ShardingState, collection: Collection, identifiers: list[Any]) -> None:
+def _remove_all(
+    sharding: ShardingState, storage: Storage, collection: Collection, identifiers: list[Any]
+) -> None:
     """Delete copies. What the shard owns itself, under the same `_id`, is left alone."""
-    own = state.ownership(collection.ns)
-    with state.member.engine.unit("migration") as unit:
+    own = sharding.ownership(collection.ns)
+    with storage.engine.unit("migration") as unit:
         for identifier in identifiers:
             record = collection.by_id(order.key(identifier, collection.collation))
             if record is not None and not (own is not None and own.owns(record.document())):
@@ -258,9 +255,9 @@ def _remove_all(state: ShardingState, collection: Collection, identifiers: list[
         unit.commit()
 
 
-def note_session(state: ShardingState, row: Document) -> None:
+def note_session(storage: Storage, row: Document) -> None:
     """Take over what a session has done at the donor, as an entry without effect."""
-    engine = state.member.engine
+    engine = storage.engine
     lsid, number = SessionId.read(row["lsid"]), int(row["txnNumber"])
     known = engine.sessions.get(lsid)
     if known is not None and known.txn_number > number:
@@ -281,72 +278,75 @@ def note_session(state: ShardingState, row: Document) -> None:
         unit.commit(lsid=lsid, txn_number=number)
 
 
-async def end(state: ShardingState, args: Document) -> None:
+async def end(migrations: Migrations, args: Document) -> None:
     """Learn the outcome."""
-    state.incoming.pop(bytes(args["id"]), None)
+    migrations.incoming.pop(bytes(args["id"]), None)
     if args["committed"]:
-        await state.refresh(args["ns"])
+        await migrations.sharding.refresh(args["ns"])
         return
-    await make_deletion(state, args["id"])
+    await make_deletion(migrations, args["id"])
 
 
-async def make_deletion(state: ShardingState, identifier: Any) -> None:
+async def make_deletion(migrations: Migrations, identifier: Any) -> None:
     """Turn a pending range deletion into one that is to be done."""
-    task = state.records.find(names.DELETIONS, identifier)
+    task = migrations.sharding.records.find(names.DELETIONS, identifier)
     if task is not None and task.get("pending"):
-        await state.records.write(put=[(names.DELETIONS, _to_be_done(task))])
-    state.wake.set()
+        await migrations.sharding.records.write(put=[(names.DELETIONS, _to_be_done(task))])
+    migrations.wake.set()
 
 
-async def settle_incoming(state: ShardingState, *, besides: bytes = b"") -> None:
+async def settle_incoming(migrations: Migrations, *, besides: bytes = b"") -> None:
     """Find out whether the migrations to here that are taken to run have ended meanwhile.
 
     Whoever is refused because of one asks; a donor that could not tell the end does not matter
     then.
     """
-    for identifier, known in list(state.incoming.items()):
+    for identifier, known in list(migrations.incoming.items()):
         if identifier == besides:
             continue
         with contextlib.suppress(MongoError):  # nobody can say: it counts as running
-            reply = await state.member.peers.config.command(
+            reply = await migrations.peers.config.command(
                 "admin",
                 {
                     "_configsvrGetOwnership": 1,
                     "ns": known.ns,
-                    "shard": state.member.identity.shard_name,
+                    "shard": migrations.identity.shard_name,
                     "id": Binary(identifier, 4),
                 },
             )
-            if reply.get("outcome") is None or state.incoming.get(identifier) is not known:
+            if reply.get("outcome") is None or migrations.incoming.get(identifier) is not known:
                 continue
-            del state.incoming[identifier]
-            task = state.records.find(names.DELETIONS, Binary(identifier, 4))
+            del migrations.incoming[identifier]
+            task = migrations.sharding.records.find(names.DELETIONS, Binary(identifier, 4))
             if task is not None:
-                await resolve(state, task)
+                await resolve(migrations, task)
 
 
-async def resolve(state: ShardingState, task: Document) -> None:
+async def resolve(migrations: Migrations, task: Document) -> None:
     """Find out how a migration to here ended of which nobody has told the end.
 
     The recipient writes the fence itself: what is not committed then never will be. So what is
     owned from then on tells the end; an outcome may be so old that it was forgotten.
     """
-    if bytes(task["_id"]) in state.incoming:
+    if bytes(task["_id"]) in migrations.incoming:
         return
-    await outcomes.fence(state, task["_id"])
-    reply = await state.news_of(task["nss"])
-    await state.records.ready()
-    if task["nss"] in state.sections.closed or bytes(task["_id"]) in state.incoming:
+    await outcomes.fence(migrations, task["_id"])
+    reply = await migrations.sharding.news_of(task["nss"])
+    await migrations.sharding.records.ready()
+    if (
+        task["nss"] in migrations.sharding.sections.closed
+        or bytes(task["_id"]) in migrations.incoming
+    ):
         return  # what is owned changes just now: it is looked at once more
-    engine = state.member.engine
+    engine = migrations.storage.engine
     with engine.unit() as unit:
-        state.note_ownership(unit, task["nss"], reply.get("ownership"))
-        left = state.records.find(names.DELETIONS, task["_id"])
+        migrations.sharding.note_ownership(unit, task["nss"], reply.get("ownership"))
+        left = migrations.sharding.records.find(names.DELETIONS, task["_id"])
         if left is not None and left.get("pending"):
-            state.records.put(unit, names.DELETIONS, _to_be_done(left))
+            migrations.sharding.records.put(unit, names.DELETIONS, _to_be_done(left))
         unit.commit()
     await engine.committed(engine.log_end)
-    state.wake.set()
+    migrations.wake.set()
 
 
 def _to_be_done(task: Document) -> Document:

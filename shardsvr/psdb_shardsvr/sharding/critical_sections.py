@@ -10,14 +10,11 @@ import asyncio
 from typing import TYPE_CHECKING, TypeVar
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from psdb_server.dispatch.command import Request
-    from psdb_shardsvr.member import Member
     from psdb_store.transactions.prepared import PreparedTransactions
 
 T = TypeVar("T")
@@ -114,50 +111,3 @@ class CriticalSections:
             if not self.multi_writes[ns]:
                 del self.multi_writes[ns]
                 self._idle.set()
-
-
-class SectionHolder(Coordinator):
-    """A change that keeps a section closed here, in the last of its phases.
-
-    One that is taken up closes it at once: a request never meets an open section that was closed
-    when the primary before stopped.
-
-    Attributes:
-        section: The section, None before it is closed.
-
-    """
-
-    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
-        super().__init__(member, kind, document, is_new=is_new)
-        self.state = member.sharding
-        self.section: Section | None = None
-        if not is_new and kind.phase(document) == len(kind.phases) - 1:
-            self.close_section()
-
-    def close_section(self) -> Section:
-        """Close the section of what is changed; 117 when another change has closed it."""
-        if self.is_new and self.ns in self.state.sections.closed:
-            raise MongoError(
-                Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{self.ns} is being changed already"
-            )
-        self.section = self.state.sections.close(self.ns)
-        # What they have staged would be lost: it is in no log that is caught up with.
-        self.member.engine.transactions.end_named(self.ns)
-        return self.section
-
-    async def writers_end(self, seconds: float) -> None:
-        """Wait until nothing that has begun before writes there any more."""
-        prepared = self.member.engine.state.prepared
-        await self.state.sections.writers_end(self.ns, seconds, prepared)
-
-    def open_section(self) -> None:
-        """Open it, if it is closed."""
-        if self.section is not None:
-            self.state.sections.open(self.ns, self.section)
-
-    async def run(self) -> None:
-        """Carry the change out; the section does not outlast it."""
-        try:
-            await super().run()
-        finally:
-            self.open_section()

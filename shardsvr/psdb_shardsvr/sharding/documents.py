@@ -20,11 +20,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from psdb_base import order
 from psdb_base.values import Document
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
     from psdb_store.write_unit import WriteUnit
 
 T = TypeVar("T")
@@ -42,22 +43,23 @@ _PARSED_MAX: Final = 10_000
 class Records:
     """Reading and writing them, with what was read kept until it changes."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
+        self._storage = storage
+        self._catalog = catalog
         self._parsed: dict[tuple[str, str], tuple[Any, Any]] = {}
 
     async def ready(self) -> None:
         """Make the collections; no await may come between this and a `put` in a unit."""
         for name in ALL:
-            await self._member.catalog.for_write("config", name)
+            await self._catalog.for_write("config", name)
 
     def collection(self, name: str) -> Collection | None:
         """Return one of the collections, None before the first use."""
-        return self._member.engine.collection("config", name)
+        return self._storage.engine.collection("config", name)
 
     def get(self, name: str, identifier: Any) -> Record | None:
         """Return the record of a document, None when there is none."""
-        collection = self._member.engine.collection("config", name)
+        collection = self._storage.engine.collection("config", name)
         return None if collection is None else collection.by_id(order.key(identifier))
 
     def changed_at(self, name: str, identifier: Any) -> int:
@@ -87,14 +89,14 @@ class Records:
 
     def all(self, name: str) -> list[Document]:
         """Return all documents of a collection, oldest first."""
-        collection = self._member.engine.collection("config", name)
+        collection = self._storage.engine.collection("config", name)
         if collection is None or not collection.count:
             return []
         return [record.document() for record in collection.scan(None, 1_000_000)]
 
     def put(self, unit: WriteUnit, name: str, document: Document) -> None:
         """Insert or replace a document within a unit."""
-        collection = self._member.engine.collection("config", name)
+        collection = self._storage.engine.collection("config", name)
         assert collection is not None, "ready() comes first"
         unit.put(collection, document)
 
@@ -102,7 +104,7 @@ class Records:
         """Delete a document within a unit, if it is there."""
         if type(identifier) is str:
             self._parsed.pop((name, identifier), None)
-        collection = self._member.engine.collection("config", name)
+        collection = self._storage.engine.collection("config", name)
         if collection is not None:
             unit.remove(collection, identifier)
 
@@ -114,7 +116,7 @@ class Records:
     ) -> None:
         """Put and remove documents as one entry, and wait until it is committed."""
         await self.ready()
-        engine = self._member.engine
+        engine = self._storage.engine
         with engine.unit() as unit:
             for name, document in put or ():
                 self.put(unit, name, document)

@@ -1,26 +1,10 @@
-"""What a shard owns of a collection, and the guard that hides the rest from readers.
-
-Invariant: every document of a sharded collection lies in an owned range or in the range of a
-document of `config.rangeDeletions`. So where no such document is, nothing has to be hidden.
-
-A range that was given away is deleted when no reader of the primary shows it any more. On the other
-members somebody may still do so: before the first document goes, the range is noted in
-`config.cache.deletions`, and whoever shows a part of it ends when he looks for more (175).
-"""
+"""The chunk ranges and the version that a shard owns of one collection."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
-
-from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern, Range, Ranges
 from psdb_base.shard_versions import ShardVersion
 from psdb_base.values import Document
-from psdb_shardsvr.sharding import documents as names
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.sharding.state import ShardingState
 
 
 class Ownership:
@@ -69,106 +53,3 @@ class Ownership:
     def owns(self, document: Document) -> bool:
         """Tell whether a document is this shard's."""
         return self.ranges.contains(self.pattern.key(document))
-
-
-DELETED_MAX: Final = 16
-"""How many deletions of a collection are noted; who missed more of them ends to be sure."""
-
-
-class ShardFilter:
-    """Hides documents that the shard did not own when a statement began.
-
-    A guard of a write also sees that what it relies on still holds at the moment of the write.
-
-    Args:
-        state: The shard.
-        ownership: As it was.
-        rows: Only the keys between their `min` and `max`, None for all that is owned. A row with
-            a former shard `key` narrows that down to its `ranges`.
-        check: Called before documents are let through; raises when the statement is stale.
-        in_past: What is read is not the latest state.
-
-    """
-
-    __slots__ = (
-        "_check",
-        "_deleted",
-        "_former",
-        "_in_past",
-        "_own",
-        "_rows",
-        "_state",
-        "ownership",
-        "paths",
-    )
-
-    def __init__(
-        self,
-        state: ShardingState,
-        ownership: Ownership,
-        rows: list[Document] | None = None,
-        check: Callable[[], None] | None = None,
-        *,
-        in_past: bool = False,
-    ) -> None:
-        self._in_past = in_past
-        self._state = state
-        self.ownership = ownership
-        self._rows = rows
-        self._own = ownership.ranges
-        self._former: list[tuple[KeyPattern, Ranges]] = []
-        self.paths = frozenset(ownership.pattern.names)
-        if rows is not None:
-            self._own = ownership.pattern.ranges(r for r in rows if "min" in r).within(self._own)
-            for row in rows:
-                if "key" in row:
-                    former = KeyPattern(row["key"])
-                    self._former.append((former, former.ranges(row["ranges"])))
-                    self.paths |= frozenset(former.names)
-        self._check = check
-        self._deleted = state.records.get(names.DELETED, ownership.ns)
-
-    @property
-    def lets_all_through(self) -> bool:
-        """Nothing has to be hidden at this moment."""
-        return self._rows is None and self._state.is_clean(self.ownership, in_past=self._in_past)
-
-    def verify(self) -> None:
-        """Raise 175 when a range that may be seen has begun to be deleted since."""
-        deleted = self._state.records.get(names.DELETED, self.ownership.ns)
-        if deleted is self._deleted or deleted is None:
-            return
-        known = () if self._deleted is None else self._deleted.document()["ranges"]
-        before = {bytes(row["id"]) for row in known}
-        rows = deleted.document()["ranges"]
-        fresh = [row for row in rows if bytes(row["id"]) not in before]
-        key = self.ownership.pattern.bound_key
-        if len(fresh) == DELETED_MAX or any(
-            self._own.overlaps(key(row["min"]), key(row["max"])) for row in fresh
-        ):
-            raise MongoError(
-                Code.QUERY_PLAN_KILLED,
-                f"a range of {self.ownership.ns} that moved away while this was read is deleted",
-            )
-        self._deleted = deleted
-
-    def matches(self, document: Document) -> bool:
-        """Tell whether a document may be seen."""
-        if self._check is not None:
-            self._check()
-        if self.lets_all_through:
-            return True
-        return self._own.contains(self.ownership.pattern.key(document)) and all(
-            ranges.contains(pattern.key(document)) for pattern, ranges in self._former
-        )
-
-    def select(self, documents: list[Any]) -> list[Any]:
-        """Return those that may be seen, in order."""
-        if self._check is not None and documents:
-            self._check()
-        if self.lets_all_through:
-            return documents
-        for pattern, ranges in self._former:
-            documents = [one for one in documents if ranges.contains(pattern.key(one))]
-        key, contains = self.ownership.pattern.key, self._own.contains
-        return [document for document in documents if contains(key(document))]

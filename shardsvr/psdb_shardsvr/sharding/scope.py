@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query.filters import Filter
-from psdb_shardsvr.sharding.ownership import Ownership, ShardFilter
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.shard_filter import ShardFilter
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
@@ -45,6 +46,16 @@ class Attempts:
             )
 
 
+class VersionCheck(Protocol):
+    """The part of `ShardVersionCheck` that a statement repeats before each of its effects."""
+
+    attempts: Attempts
+
+    def holds(self, ns: str, db: str, routed: Routed) -> bool: ...
+
+    def mismatch(self, ns: str, routed: Routed) -> MongoError | None: ...
+
+
 class Scope:
     """What one statement relies on.
 
@@ -54,11 +65,12 @@ class Scope:
 
     """
 
-    __slots__ = ("_db", "_in_past", "_ns", "_state", "ownership", "routed")
+    __slots__ = ("_db", "_in_past", "_ns", "_state", "_versions", "ownership", "routed")
 
     def __init__(
         self,
         state: ShardingState,
+        versions: VersionCheck,
         ns: str,
         routed: Routed | None,
         ownership: Ownership | None,
@@ -66,6 +78,7 @@ class Scope:
         in_past: bool = False,
     ) -> None:
         self._state = state
+        self._versions = versions
         self._ns = ns
         self._db = ns.partition(".")[0]
         self.routed = routed
@@ -85,9 +98,9 @@ class Scope:
         """Raise when what the statement relies on does not hold (any more)."""
         routed = self.routed
         if routed is not None and routed.attempt is not None:
-            self._state.attempts.check(routed.attempt)
-        if routed is not None and not self._state.versions.holds(self._ns, self._db, routed):
-            problem = self._state.versions.mismatch(self._ns, routed)
+            self._versions.attempts.check(routed.attempt)
+        if routed is not None and not self._versions.holds(self._ns, self._db, routed):
+            problem = self._versions.mismatch(self._ns, routed)
             if problem is not None:
                 raise problem
 

@@ -1,33 +1,25 @@
-"""What one member knows as a shard: what it owns, and the parts that work with it.
+"""The sharding metadata of one shard: the chunks and databases that it owns.
 
-What is owned changes only by entries of this member's log (`psdb_shardsvr.sharding.documents`),
-with what the config server says. Beside that a shard has versions to check (`versions`), critical
-sections (`critical_sections`), changes that it drives (`primary_only`), and what moves to it
-(`recipient`, `database_recipient`).
+Ownership changes only through entries of this member's log (`psdb_shardsvr.sharding.documents`),
+which record what the config server reports.
 """
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Any
 
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
-from psdb_shardsvr.commands.coordinated import PrimaryOnlyService
-from psdb_shardsvr.migration.database_recipient import Arrivals
-from psdb_shardsvr.migration.range_deletion import Readers
+from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.ownership import Ownership
-from psdb_shardsvr.sharding.scope import Attempts
-from psdb_shardsvr.sharding.versions import ShardVersionCheck
+from psdb_world.log import Logger
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.coordination.coordinator import Coordinator
-    from psdb_shardsvr.member import Member
-    from psdb_shardsvr.migration.recipient import Incoming
-    from psdb_shardsvr.resharding.recipient import Successor
     from psdb_store.records.collection import Collection
     from psdb_store.write_unit import WriteUnit
 
@@ -36,56 +28,28 @@ class ShardingState:
     """What one member knows as a shard.
 
     Attributes:
-        member: The member.
         log: Of what concerns shards.
         records: Its sharding documents.
-        service: What it does only while it is the primary.
         sections: Its critical sections.
-        versions: Checks what requests rely on.
-        attempts: The latest ones at statements without the shard key.
-        readers: Who may still show what was given away.
-        incoming: Migrations to here under way, by id.
-        arrivals: Databases that move here.
-        successors: Collections that a resharding fills here, by uuid.
-        wake: Set to have range deletions looked at at once.
 
     """
 
-    def __init__(self, member: Member) -> None:
-        self.member = member
-        self.log = member.world.log.bind(component="SHARDING")
-        self.records = Records(member)
-        self.service = PrimaryOnlyService(member)
+    def __init__(
+        self,
+        storage: Storage,
+        records: Records,
+        identity: ShardIdentity,
+        peers: ClusterPeers,
+        log: Logger,
+    ) -> None:
+        self._storage = storage
+        self.records = records
+        self._identity = identity
+        self._peers = peers
+        self.log = log
         self.sections = CriticalSections()
-        self.versions = ShardVersionCheck(self)
-        self.attempts = Attempts()
-        self.readers = Readers(member)
-        self.incoming: dict[bytes, Incoming] = {}
-        self.arrivals = Arrivals()
-        self.successors: dict[bytes, Successor] = {}
-        self.wake = asyncio.Event()
         self._tasks_at: tuple[Any, ...] = ()
         self._tasks: dict[str, list[Document]] = {}
-
-    def reset(self) -> None:
-        """End what a term as primary had under way: a later primary recovers it from the log."""
-        self.service.end()
-        self.sections.open_all()
-        self.incoming = {}
-        self.successors = {}
-        self.arrivals = Arrivals()
-
-    @property
-    def donating(self) -> Coordinator | None:
-        """The migration away from here that was begun here, None without one."""
-        for change in self.service.running:
-            if change.kind.name == "moveRange" and change.is_new:
-                return change
-        return None
-
-    def donates(self, ns: str) -> bool:
-        """Tell whether a part of a collection is on its way to another shard."""
-        return self.donating is not None and self.donating.ns == ns
 
     # -- what is known ---------------------------------------------------------------------------
 
@@ -114,11 +78,11 @@ class ShardingState:
         """Tell whether this shard is a database's primary, also before it relied on that."""
         if self.database(db) is not None:
             return True
-        reply: Document = await self.member.peers.config.command(
+        reply: Document = await self._peers.config.command(
             "admin", {"_configsvrGetDatabase": 1, "database": db}
         )
         row = reply["database"]
-        return row is not None and row["primary"] == self.member.identity.shard_name
+        return row is not None and row["primary"] == self._identity.shard_name
 
     def tasks(self, ns: str) -> list[Document]:
         """Return the range deletions of a collection."""
@@ -157,7 +121,7 @@ class ShardingState:
             return  # its outcome is about to be learnt and logged by the migration itself
         if self.records.get(names.COLLECTIONS, ns) is not before:
             return  # somebody else has learnt something meanwhile
-        engine = self.member.engine
+        engine = self._storage.engine
         with engine.unit() as unit:
             self.note_ownership(unit, ns, reply.get("ownership"))
             if ns.partition(".")[0] not in self.sections.closed:
@@ -176,11 +140,11 @@ class ShardingState:
         command: Document = {
             "_configsvrGetOwnership": 1,
             "ns": ns,
-            "shard": self.member.identity.shard_name,
+            "shard": self._identity.shard_name,
         }
         if own is not None:
             command["timestamp"], command["since"] = own.age
-        reply: Document = await self.member.peers.config.command("admin", command)
+        reply: Document = await self._peers.config.command("admin", command)
         row = reply.get("ownership")
         if own is not None and row is not None and "changed" in row:
             reply["ownership"] = own.updated(row)
@@ -224,7 +188,7 @@ class ShardingState:
 
     def note_database(self, unit: WriteUnit, db: str, row: Document | None) -> None:
         """Put what the config server says of a database into a unit."""
-        if row is None or row["primary"] != self.member.identity.shard_name:
+        if row is None or row["primary"] != self._identity.shard_name:
             if self.database(db) is not None:
                 self.records.remove(unit, names.DATABASES, db)
             return

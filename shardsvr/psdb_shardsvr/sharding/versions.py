@@ -15,8 +15,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import UNSHARDED, Routed, ShardVersion
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
+from psdb_shardsvr.core.role import ReplicationRole
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import Attempts, Scope
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
@@ -65,8 +68,14 @@ class Admitted:
 class ShardVersionCheck:
     """Checks the versions that requests carry against what a shard knows."""
 
-    def __init__(self, state: ShardingState) -> None:
+    def __init__(
+        self, state: ShardingState, storage: Storage, role: ReplicationRole, identity: ShardIdentity
+    ) -> None:
         self._state = state
+        self._storage = storage
+        self._role = role
+        self._identity = identity
+        self.attempts = Attempts()
         self._admitted: dict[str, Admitted] = {}
 
     def admits(self, request: Request, routed: Routed) -> bool:
@@ -120,9 +129,9 @@ class ShardVersionCheck:
             if refreshes == _REFRESHES_MAX or not self._may_know_less(ns, routed):
                 raise problem
             refreshes += 1
-            if not self._state.member.is_primary:
+            if not self._role.is_primary:
                 await self._wait_to_apply(ns)
-            elif self._state.member.identity.config_host is None:
+            elif self._identity.config_host is None:
                 raise problem  # a shard that was removed: whoever asks it relies on old routes
             else:
                 await self._state.refresh(ns)  # without the config server nobody can say what holds
@@ -144,7 +153,7 @@ class ShardVersionCheck:
             if not known.agrees(routed.shard) or ns in self._state.sections.closed:
                 return self._stale(ns, routed.shard, known)
             if own is not None:
-                part = self._state.member.engine.catalog.by_uuid.get(bytes(own.row["uuid"]))
+                part = self._storage.engine.catalog.by_uuid.get(bytes(own.row["uuid"]))
                 if part is not None and part.ns != ns:  # it is about to take this name
                     return self._stale(ns, routed.shard, known)
         if routed.database is not None:
@@ -169,7 +178,7 @@ class ShardVersionCheck:
                 "ns": ns,
                 "vReceived": received.document,
                 "vWanted": wanted.document,
-                "shardId": self._state.member.identity.shard_name or "",
+                "shardId": self._identity.shard_name or "",
             },
         )
 
@@ -191,13 +200,13 @@ class ShardVersionCheck:
         routed: Routed | None = request.message.routed or request.generic.routed
         ns = f"{request.db}.{name}"
         if routed is None:
-            return Scope(self._state, ns, None, None)
+            return Scope(self._state, self, ns, None, None)
         if routed.sources is not None:
             found = [row for row in routed.sources if row["ns"] == ns]
             routed = _source_versions(found[0]) if found else Routed()
         is_sharded = routed.shard is not None and routed.shard.is_sharded
         own = self._state.ownership(ns) if is_sharded else None
-        return Scope(self._state, ns, routed, own, in_past=request.op.snapshot is not None)
+        return Scope(self._state, self, ns, routed, own, in_past=request.op.snapshot is not None)
 
     def shows_all(self, request: Request) -> bool:
         """Tell whether every document of a command's collection may be shown at this moment."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from base64 import b64encode
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 
@@ -65,7 +65,7 @@ class Transactions:
         self._slow_ms = slow_ms
         self._log = world.log.bind(component="TXN")
         self.latest: dict[SessionId, SessionTransaction] = {}
-        self.committing: dict[tuple[SessionId, int], Coordinator] = {}
+        self.committing: dict[tuple[SessionId, int], Coordinator[Any]] = {}
         self.metrics = TransactionMetrics()
 
     # -- beginning and going on ------------------------------------------------------------------

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
@@ -30,12 +30,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_server.parameters import Parameters
+from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, PrimaryOnlyService
+from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.tasks import retrieve_error
+from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_world.hybrid_clock import time_of
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
 
 T = TypeVar("T")
 COLLECTION: Final = "transaction_coordinators"
@@ -43,18 +46,68 @@ _PREPARE: Final[Document] = {"_shardsvrPrepareTransaction": 1}
 _PAUSE_SECONDS: Final = 0.1
 
 
-class TwoPhaseCommit(Coordinator):
+class CommitCoordinators:
+    """Starts and recovers the two-phase commits that this shard coordinates."""
+
+    def __init__(
+        self,
+        service: PrimaryOnlyService,
+        transactions: Transactions,
+        identity: ShardIdentity,
+        peers: ClusterPeers,
+        parameters: Parameters,
+        admission: WriteAdmission,
+        session_checkout: SessionCheckout,
+    ) -> None:
+        self._service = service
+        self.transactions = transactions
+        self.identity = identity
+        self.peers = peers
+        self.parameters = parameters
+        self.admission = admission
+        self.session_checkout = session_checkout
+
+    def begin(self, lsid: SessionId, number: int, participants: list[Document]) -> Coordinator[Any]:
+        """Begin to commit a transaction that has written to several shards."""
+        document: Document = {
+            "_id": {"lsid": lsid.value, "txnNumber": Int64(number)},
+            "participants": participants,
+        }
+        change = self._service.start(TWO_PHASE_COMMIT, self, document)
+        self.transactions.committing[lsid, number] = change
+        return change
+
+    def resume(self) -> None:
+        """Go on with all commits that the log tells of."""
+        service = self._service
+        service.resume((TWO_PHASE_COMMIT,), self)
+        self.transactions.committing = {
+            _key(change.document): change
+            for change in service.running
+            if change.kind is TWO_PHASE_COMMIT
+        }
+
+
+class TwoPhaseCommit(Coordinator[CommitCoordinators]):
     """The commit of one transaction.
 
     Its document has `_id` (`lsid`, `txnNumber`), `participants` (`shard` and `host` of each) and,
     once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
     """
 
-    def __init__(self, member: Member, kind: Kind, document: Document, *, is_new: bool) -> None:
-        super().__init__(member, kind, document, is_new=is_new)
+    def __init__(
+        self,
+        service: PrimaryOnlyService,
+        context: CommitCoordinators,
+        kind: Kind,
+        document: Document,
+        *,
+        is_new: bool,
+    ) -> None:
+        super().__init__(service, context, kind, document, is_new=is_new)
         self._session = lsid, number = _key(document)
         self._fields = {"lsid": lsid.document, "txnNumber": Int64(number), "autocommit": False}
-        name, rows = member.identity.shard_name, document["participants"]
+        name, rows = context.identity.shard_name, document["participants"]
         self._own: list[Document] = [row for row in rows if row["shard"] == name]
         self._others: list[Document] = [row for row in rows if row["shard"] != name]
 
@@ -68,7 +121,7 @@ class TwoPhaseCommit(Coordinator):
         try:
             await super().run()
         finally:
-            self.member.transactions.committing.pop(self._session, None)
+            self.context.transactions.committing.pop(self._session, None)
 
     async def _with_all(
         self, ask: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
@@ -77,11 +130,11 @@ class TwoPhaseCommit(Coordinator):
 
         Where that has something to wait for, or `here` returns None, it is asked as all are.
         """
-        member = self.member
+        context = self.context
 
         async def own_part(row: Document) -> T:
             is_free = (
-                not member.fsync_lock.locks and self._session[0] not in member.session_checkout
+                context.admission.may_start() and self._session[0] not in context.session_checkout
             )
             answer = here() if is_free else None
             return await ask(row) if answer is None else answer
@@ -99,7 +152,7 @@ class TwoPhaseCommit(Coordinator):
     async def prepare(self) -> None:
         """Have everybody vote."""
         try:
-            async with asyncio.timeout(self.member.parameters["transactionLifetimeLimitSeconds"]):
+            async with asyncio.timeout(self.context.parameters["transactionLifetimeLimitSeconds"]):
                 votes = await self._with_all(self._vote, self._vote_here)
         except TimeoutError:
             self._abort(MongoError(Code.EXCEEDED_TIME_LIMIT, "a participant did not vote in time"))
@@ -110,7 +163,7 @@ class TwoPhaseCommit(Coordinator):
 
     def _vote_here(self) -> Timestamp | None:
         lsid, number = self._session
-        part = self.member.transactions.latest.get(lsid)
+        part = self.context.transactions.latest.get(lsid)
         if part is None or part.number != number or part.work.made:
             return None
         return time_of(part.work.prepare_now("commitTransaction", lsid, number).at)
@@ -153,10 +206,10 @@ class TwoPhaseCommit(Coordinator):
         await self.settled()
         self.tell({})
         # The documents of all that end within a moment go with one sync.
-        await asyncio.sleep(-self.member.world.clock.monotonic() % _PAUSE_SECONDS)
+        await asyncio.sleep(-self.service.world.clock.monotonic() % _PAUSE_SECONDS)
 
     def _commit_here(self, time: Timestamp | None) -> Document | None:
-        engine = self.member.engine
+        engine = self.service.storage.engine
         own = engine.state.prepared.get(*self._session)
         if own is None or time is None:
             return None
@@ -164,7 +217,7 @@ class TwoPhaseCommit(Coordinator):
         return {}
 
     async def _ask(self, participant: Document, command: Document) -> Document:
-        return await self.member.peers.hand_over(participant["host"], command | self._fields)
+        return await self.context.peers.hand_over(participant["host"], command | self._fields)
 
 
 TWO_PHASE_COMMIT = Kind(
@@ -182,30 +235,6 @@ TWO_PHASE_COMMIT = Kind(
 def _key(document: Document) -> tuple[SessionId, int]:
     identifier = document["_id"]
     return SessionId.read(identifier["lsid"]), int(identifier["txnNumber"])
-
-
-def begin(
-    member: Member, lsid: SessionId, number: int, participants: list[Document]
-) -> Coordinator:
-    """Begin to commit a transaction that has written to several shards."""
-    document: Document = {
-        "_id": {"lsid": lsid.value, "txnNumber": Int64(number)},
-        "participants": participants,
-    }
-    change = member.sharding.service.start(TWO_PHASE_COMMIT, document)
-    member.transactions.committing[lsid, number] = change
-    return change
-
-
-def resume(member: Member) -> None:
-    """Go on with all commits that the log tells of."""
-    service = member.sharding.service
-    service.resume((TWO_PHASE_COMMIT,))
-    member.transactions.committing = {
-        _key(change.document): change
-        for change in service.running
-        if change.kind is TWO_PHASE_COMMIT
-    }
 
 
 async def _together(works: list[Coroutine[Any, Any, T]]) -> list[T]:

@@ -183,7 +183,7 @@ class WriterFactory:
         self._transactions = transactions
 
     def for_request(self, request: Request) -> Writer:
-        """Return the writer of a command's statements; 225 for a number that the session has left."""
+        """Return a command's writer. Raises TransactionTooOld (225) for a stale `txnNumber`."""
         if request.op.snapshot is not None:
             return TransactionWriter(request.op.snapshot)
         txn_number = request.generic.txn_number

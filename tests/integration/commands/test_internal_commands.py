@@ -10,7 +10,7 @@ import pytest
 from bson.binary import Binary
 from bson.timestamp import Timestamp
 
-from psdb_configsvr.server import CONFIG_COMMANDS
+from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_server.auth.privileges import INTERNAL
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from support.servers import RawClient, Server

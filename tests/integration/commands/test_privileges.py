@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from psdb_configsvr.server import CONFIG_COMMANDS
+from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_server.auth.privileges import INTERNAL, NEEDS, On
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS

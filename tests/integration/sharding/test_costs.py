@@ -167,11 +167,11 @@ def test_a_recipient_looks_only_at_the_results_that_it_is_brought(monkeypatch):
 
     async def scenario(world):
         engine = await open_engine(world)
-        state, start = SimpleNamespace(member=SimpleNamespace(engine=engine)), engine.log_end
+        storage, start = SimpleNamespace(engine=engine), engine.log_end
         monkeypatch.setattr(sessions, "unpack_runs", unpack_runs)
         for n in [*range(size), 7]:
             done = {"first": n, "last": n, "result": {"n": n}}
-            note_session(state, {"lsid": lsid, "txnNumber": 1, "statements": [done]})
+            note_session(storage, {"lsid": lsid, "txnNumber": 1, "statements": [done]})
         monkeypatch.undo()
         return engine.log_end - start, list(results_of(engine).values())
 

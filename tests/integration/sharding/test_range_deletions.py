@@ -5,8 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_world.ports import World
 from support.simdisk import SimDisk
@@ -24,10 +26,9 @@ def test_a_deletion_waits_for_those_only_who_may_show_documents() -> None:
         4: op(4, "hello"),
         5: op(5, "isMaster"),
     }
-    member: Any = SimpleNamespace(
-        operations=SimpleNamespace(running=running), cursors=SimpleNamespace(open={})
-    )
-    readers = Readers(member)
+    operations: Any = SimpleNamespace(running=running)
+    cursors: Any = SimpleNamespace(open={})
+    readers = Readers(operations, cursors)
     task = {"_id": b"t" * 16, "nss": "db.c"}
     assert readers.are_left(task)
     del running[3]
@@ -38,7 +39,10 @@ def test_tasks_are_read_again_when_one_changes_in_place_or_is_undone() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await engine.create_collection("config", names.DELETIONS, {})
-        state = ShardingState(SimpleNamespace(engine=engine, world=world))  # type: ignore[arg-type]
+        storage = Storage("")
+        storage.install(engine)
+        unused: Any = None
+        state = ShardingState(storage, Records(storage, unused), unused, unused, world.log)
 
         async def put(identifier: int, ns: str, **fields: Any) -> int:
             with engine.unit() as unit:

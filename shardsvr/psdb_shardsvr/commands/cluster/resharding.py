@@ -13,10 +13,10 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Handler, Reply, Request
 from psdb_shardsvr.commands.cluster.sharding import internal
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.donor import session_parts
 from psdb_shardsvr.migration.recipient import note_session
 from psdb_shardsvr.resharding import donor, recipient
-from psdb_shardsvr.sharding.state import ShardingState
 from psdb_store.records.collection import Collection
 
 _SLICE: Final = 1000
@@ -58,23 +58,23 @@ async def read(request: Request[Member]) -> Reply:
 async def give_sessions(request: Request[Member]) -> Reply:
     """Tell other shards what sessions have done: a write that is retried there was done here."""
     member = request.node
-    parts = list(await session_parts(member))
+    parts = list(await session_parts(member.storage))
     for host in request.args["toHosts"]:
         for rows in parts:
             await member.peers.hand_over(host, {"_shardsvrTakeSessions": 1, "sessions": rows})
     return {}
 
 
-async def _take_sessions(state: ShardingState, args: Document) -> None:
+async def _take_sessions(migrations: Migrations, args: Document) -> None:
     for row in args["sessions"]:
-        note_session(state, row)
+        note_session(migrations.storage, row)
 
 
-def _step(step: Callable[[ShardingState, Document], Coroutine[Any, Any, None]]) -> Handler:
+def _step(step: Callable[[Migrations, Document], Coroutine[Any, Any, None]]) -> Handler:
     async def run(request: Request[Member]) -> Reply:
         # Carried through: who sends it again must not find it half done.
         member = request.node
-        await member.catalog.change(step(member.sharding, request.args))
+        await member.catalog.change(step(member.migrations, request.args))
         return {}
 
     return run

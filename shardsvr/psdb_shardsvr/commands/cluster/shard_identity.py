@@ -40,8 +40,12 @@ async def set_identity(request: Request[Member]) -> Reply:
 async def may_leave(request: Request[Member]) -> Reply:
     """Tell whether no migration or change of the catalog is still to be brought to an end."""
     state = request.node.sharding
-    busy = state.donating is not None or state.incoming or state.records.all(documents.COORDINATORS)
-    filled = any(one.name.startswith(PREFIX) for one in state.member.engine.catalog.all())
+    busy = (
+        request.node.migrations.donating is not None
+        or request.node.migrations.incoming
+        or state.records.all(documents.COORDINATORS)
+    )
+    filled = any(one.name.startswith(PREFIX) for one in request.node.engine.catalog.all())
     return {"mayLeave": not busy and not filled}
 
 

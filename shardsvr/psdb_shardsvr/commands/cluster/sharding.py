@@ -43,12 +43,14 @@ async def move_range(request: Request[Member]) -> Reply:
         "toShard": args["toShard"],
         "toHost": args["toHost"],
     } | {key: args[key] for key in ("bytesMax", "forceJumbo") if key in args}
-    await recipient.settle_incoming(state)
-    running = state.donating
+    await recipient.settle_incoming(request.node.migrations)
+    running = request.node.migrations.donating
     if running is None:
-        if state.incoming or any(map(MOVE_RANGE.has, state.records.all(names.COORDINATORS))):
+        if request.node.migrations.incoming or any(
+            map(MOVE_RANGE.has, state.records.all(names.COORDINATORS))
+        ):
             raise _busy()
-        running = state.service.start(MOVE_RANGE, document)
+        running = request.node.coordinators.start(MOVE_RANGE, request.node.migrations, document)
     elif any(running.document[name] != document[name] for name in ("ns", "range")):
         raise _busy()
     result = await asyncio.shield(running.answer)
@@ -67,26 +69,26 @@ def _busy() -> MongoError:
 
 async def receive_start(request: Request[Member]) -> Reply:
     """Begin to take a range from another shard."""
-    await recipient.start(request.node.sharding, request.args)
+    await recipient.start(request.node.migrations, request.args)
     return {}
 
 
 async def receive_batch(request: Request[Member]) -> Reply:
     """Take documents of a range."""
-    await recipient.take(request.node.sharding, request.args)
+    await recipient.take(request.node.migrations, request.args)
     return {}
 
 
 async def receive_end(request: Request[Member]) -> Reply:
     """Learn how a migration to here ended."""
-    await recipient.end(request.node.sharding, request.args)
+    await recipient.end(request.node.migrations, request.args)
     return {}
 
 
 async def block(request: Request[Member]) -> Reply:
     """Close the section of a collection or database for a change of the catalog."""
     args = request.args
-    await participant_block.close(request.node.sharding, args["id"], args["ns"])
+    await participant_block.close(request.node.migrations, args["id"], args["ns"])
     return {}
 
 
@@ -94,7 +96,7 @@ async def unblock(request: Request[Member]) -> Reply:
     """Take over the outcome of a change of the catalog, and open the section."""
     args, member = request.args, request.node
     await member.catalog.change(
-        participant_block.open_again(member.sharding, args["id"], args["ns"])
+        participant_block.open_again(member.migrations, args["id"], args["ns"])
     )
     return {}
 
@@ -102,25 +104,25 @@ async def unblock(request: Request[Member]) -> Reply:
 async def clone_database(request: Request[Member]) -> Reply:
     """Copy the collections of a database that are not sharded to its new primary shard."""
     args = request.args
-    await database_donor.clone_database(request.node.sharding, request.op, args)
+    await database_donor.clone_database(request.node.migrations, request.op, args)
     return {}
 
 
 async def arrive(request: Request[Member]) -> Reply:
     """Get ready for a database that moves here, or be done with it."""
-    state, args = request.node.sharding, request.args
+    args = request.args
     if args["step"] == "begin":
-        await database_recipient.expect_database(state, args)
+        await database_recipient.expect_database(request.node.migrations, args)
     elif args["step"] == "end":
-        database_recipient.expect_no_more(state, args)
+        database_recipient.expect_no_more(request.node.migrations, args)
     else:
-        await database_recipient.forget_copies(state, args)
+        await database_recipient.forget_copies(request.node.migrations, args)
     return {}
 
 
 async def take_copies(request: Request[Member]) -> Reply:
     """Take documents of a collection that moves here as a whole."""
-    await database_recipient.take(request.node.sharding, request.args)
+    await database_recipient.take(request.node.migrations, request.args)
     return {}
 
 
@@ -134,12 +136,17 @@ async def refresh(request: Request[Member]) -> Reply:
 
 async def make_part(request: Request[Member]) -> Reply:
     """Make a part of a sharded collection here."""
-    args, state = request.args, request.node.sharding
+    args = request.args
     if "id" in args:
-        await database_recipient.make_copy(state, args)
+        await database_recipient.make_copy(request.node.migrations, args)
     else:
         await recipient.make_collection(
-            state, args["ns"], args["uuid"], args["options"], args["indexes"]
+            request.node.storage,
+            request.node.catalog,
+            args["ns"],
+            args["uuid"],
+            args["options"],
+            args["indexes"],
         )
     return {}
 
@@ -171,7 +178,7 @@ async def drop_database_part(request: Request[Member]) -> Reply:
     """Drop what is here of a database, and its version, while its drop is going on."""
     member, db = request.node, request.args["database"]
     state, found = member.sharding, member.engine.collections(db)
-    reply = await state.member.peers.config.command(
+    reply = await request.node.peers.config.command(
         "admin",
         {
             "_configsvrGetOwnership": 1,
@@ -327,7 +334,7 @@ async def wait_for_deletions(request: Request[Member], ns: str) -> None:
     """Wait until no document that is not owned is left of a collection."""
     state = request.node.sharding
     while any(not task.get("pending") for task in state.tasks(ns)):
-        state.wake.set()
+        request.node.migrations.wake.set()
         await asyncio.sleep(0.05)
         request.op.check()
 
@@ -411,7 +418,7 @@ async def find_for_write(request: Request[Member]) -> Reply:
     args, name = request.args, str(request.target)
     routed = request.message.routed or request.generic.routed
     if routed is not None and routed.attempt is not None:
-        request.node.sharding.attempts.begin(routed.attempt)
+        request.node.versions.attempts.begin(routed.attempt)
     if request.node.writers.for_request(request).result(0) is not None:
         return {"executed": True}
     selection = request.node.selector.compile(

@@ -187,7 +187,7 @@ async def rename_collection(request: Request[Member]) -> Reply:
     source_db, source_name = _split(request.target, "source")
     to_db, to_name = _split(request.args["to"], "target")
     check_new_collection_name(to_db, to_name)
-    await member.sharding.versions.admit_renaming(request, request.target, request.args["to"])
+    await member.versions.admit_renaming(request, request.target, request.args["to"])
     if member.collections.latest(request.op, source_db, source_name) is None:
         check_database_name(source_db)  # one that is there may have any name
     request.node.collections.check_uuid(

@@ -94,7 +94,7 @@ class Aggregation:
         check_read_concern(spec, request.generic.read_concern.get("level"))
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
-        scope = member.sharding.versions.scope(request, name) if name is not None else None
+        scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
             request, name, scope, validates=not args.get("bypassDocumentValidation", False)
         )

@@ -32,7 +32,7 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
     args, member = request.args, request.node
     collation = args.get("collation") or collection.options.get("collation")
     context = member.contexts.context(collation, scripts=True)
-    scope = member.sharding.versions.scope(request, request.target)
+    scope = member.versions.scope(request, request.target)
     if collection.is_timeseries:
         refuse_near(args.get("query"))
     chosen = scope.guarded(compile_filter(args.get("query", {}), context))
@@ -85,7 +85,7 @@ async def count(request: Request[Member]) -> Reply:
 def is_whole(request: Request[Member]) -> bool:
     """Tell whether a count is of all documents, whose number is known."""
     args = request.args
-    scope = request.node.sharding.versions.scope(request, request.target)
+    scope = request.node.versions.scope(request, request.target)
     return not args.get("query") and args.get("hint", {}) == {} and scope.shows_all
 
 

@@ -170,7 +170,7 @@ async def find(request: Request[Member]) -> Reply:
         apply_query_settings(request.node.settings, request)
         check_options(args)
         return await first_batch(request, views.open_find(request, collection))
-    shows_all = request.node.sharding.versions.shows_all(request)
+    shows_all = request.node.versions.shows_all(request)
     point = _point(request, collection, args) if shows_all else None
     if point is not None:
         request.op.by_id = True
@@ -229,7 +229,7 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
         collation, let, api_strict=request.generic.api_strict, scripts=True
     )
     env = member.contexts.env(let, request.op)
-    scope = member.sharding.versions.scope(request, request.target)
+    scope = member.versions.scope(request, request.target)
     if collection is not None and collection.is_timeseries:
         refuse_near(args.get("filter"))
     chosen = scope.guarded(compile_filter(args.get("filter", {}), context))

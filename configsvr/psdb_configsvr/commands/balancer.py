@@ -3,56 +3,50 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.balancer.loop import Balancer, owned_sizes
+from psdb_configsvr.balancer.loop import owned_sizes
 from psdb_configsvr.balancer.policy import RULES, Placement
-from psdb_configsvr.catalog import chunks, store
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.store import CatalogStore
+from psdb_configsvr.member import ConfigMember
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.member import Member
 
 
-def _balancer(request: Request[Member]) -> Balancer:
-    found: Any = request.node
-    balancer: Balancer = found.balancer
-    return balancer
+async def _set(store: CatalogStore, change: Document) -> None:
+    await store.ready("settings")
+    row = store.find("settings", "balancer") or {"_id": "balancer"}
+    store.write([("settings", {**row, **change})])
+    await store.settled()
 
 
-async def _set(member: Member, change: Document) -> None:
-    await store.ready(member, "settings")
-    row = store.find(member, "settings", "balancer") or {"_id": "balancer"}
-    store.write(member, [("settings", {**row, **change})])
-    await store.settled(member)
-
-
-async def start(request: Request[Member]) -> Reply:
+async def start(request: Request[ConfigMember]) -> Reply:
     """`balancerStart`."""
-    await _set(request.node, {"mode": "full", "stopped": False})
-    _balancer(request).wake.set()
+    await _set(request.node.cluster.store, {"mode": "full", "stopped": False})
+    request.node.balancer.wake.set()
     return {}
 
 
-async def stop(request: Request[Member]) -> Reply:
+async def stop(request: Request[ConfigMember]) -> Reply:
     """`balancerStop`: returns when the round under way has ended."""
-    await _set(request.node, {"mode": "off", "stopped": True})
-    balancer = _balancer(request)
+    await _set(request.node.cluster.store, {"mode": "off", "stopped": True})
+    balancer = request.node.balancer
     while balancer.in_round:
         await asyncio.sleep(0.02)
         request.op.check()
     return {}
 
 
-async def status(request: Request[Member]) -> Reply:
+async def status(request: Request[ConfigMember]) -> Reply:
     """`balancerStatus`."""
-    balancer = _balancer(request)
-    setting = store.find(request.node, "settings", "balancer") or {}
+    balancer = request.node.balancer
+    setting = request.node.cluster.store.find("settings", "balancer") or {}
     off = setting.get("stopped") or setting.get("mode") == "off"
     return {
         "mode": "off" if off else "full",
@@ -62,15 +56,15 @@ async def status(request: Request[Member]) -> Reply:
     }
 
 
-async def collection_status(request: Request[Member]) -> Reply:
+async def collection_status(request: Request[ConfigMember]) -> Reply:
     """`balancerCollectionStatus`."""
-    member, ns = request.node, str(request.target)
+    cluster, ns = request.node.cluster, str(request.target)
     split_namespace(ns)
-    found = chunks.map_of(member, ns)
+    found = chunks.map_of(cluster.store, ns)
     size = found.chunk_bytes
-    by_name = {row["_id"]: row for row in store.shards(member)}
-    sizes = (await owned_sizes(member)).get(ns, {})
-    placed = Placement(member, chunks.map_of(member, ns))
+    by_name = {row["_id"]: row for row in cluster.store.shards()}
+    sizes = (await owned_sizes(cluster)).get(ns, {})
+    placed = Placement(cluster.store, chunks.map_of(cluster.store, ns))
     reply: Document = {"chunkSize": size / 2**20, "balancerCompliant": True}
     for name, rule in RULES.items():
         if rule(placed, by_name, sizes, set()) is not None:
@@ -79,9 +73,9 @@ async def collection_status(request: Request[Member]) -> Reply:
     return reply
 
 
-async def configure(request: Request[Member]) -> Reply:
+async def configure(request: Request[ConfigMember]) -> Reply:
     """`configureCollectionBalancing`."""
-    member, args, ns = request.node, request.args, str(request.target)
+    cluster, args, ns = request.node.cluster, request.args, str(request.target)
     split_namespace(ns)
     if args.get("defragmentCollection"):
         raise MongoError(Code.NOT_IMPLEMENTED, "defragmentCollection is not supported by PSDB yet")
@@ -91,8 +85,8 @@ async def configure(request: Request[Member]) -> Reply:
             Code.INVALID_OPTIONS,
             "invalid value for chunkSize: it must be between 1 and 1024 (megabytes)",
         )
-    await store.ready(member, "collections")
-    row = store.find(member, "collections", ns)
+    await cluster.store.ready("collections")
+    row = cluster.store.find("collections", ns)
     if row is None:
         raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Namespace {ns} is not sharded")
     changed = dict(row)
@@ -104,23 +98,23 @@ async def configure(request: Request[Member]) -> Reply:
         changed["enableAutoMerge"] = args["enableAutoMerger"]
     if "enableBalancing" in args:
         changed["noBalance"] = not args["enableBalancing"]
-    changed["lastmod"] = DatetimeMS(member.world.clock.now_ms())
-    store.write(member, [("collections", changed)])
+    changed["lastmod"] = DatetimeMS(cluster.store.world.clock.now_ms())
+    cluster.store.write([("collections", changed)])
     return {}
 
 
-async def allow_migrations(request: Request[Member]) -> Reply:
+async def allow_migrations(request: Request[ConfigMember]) -> Reply:
     """`setAllowMigrations`: whether chunks of a collection may change hands at all."""
-    member, ns = request.node, str(request.target)
+    cluster, ns = request.node.cluster, str(request.target)
     split_namespace(ns)
-    await store.ready(member, "collections")
-    row = store.find(member, "collections", ns)
+    await cluster.store.ready("collections")
+    row = cluster.store.find("collections", ns)
     if row is None:
         raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Namespace {ns} is not sharded")
     changed = {name: value for name, value in row.items() if name != chunks.PERMITTED}
     if not request.args["allowMigrations"]:
         changed[chunks.PERMITTED] = False
-    store.write(member, [("collections", changed)])
+    cluster.store.write([("collections", changed)])
     return {}
 
 

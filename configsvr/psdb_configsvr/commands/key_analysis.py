@@ -12,13 +12,13 @@ from bson.int64 import Int64
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
-from psdb_configsvr.catalog import store
+from psdb_configsvr.catalog.store import CatalogStore
+from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.source import Source
 from psdb_query.numeric import to_double
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.member import Member
 
 _ANALYZERS: Final = "queryAnalyzers"
 _SAMPLES_BYTES: Final = 8 * 2**20
@@ -31,9 +31,9 @@ _MONOTONIC: Final = 0.7
 _ROUTER_ALIVE_MS: Final = 30_000
 
 
-async def _source(request: Request[Member]) -> Source:
+async def _source(request: Request[ConfigMember]) -> Source:
     split_namespace(str(request.target))
-    source = await Source.look_up(request.node, str(request.target))
+    source = await Source.look_up(request.node.cluster, str(request.target))
     if "timeseries" in source.first["options"]:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "Operation not supported for a timeseries collection"
@@ -48,17 +48,20 @@ def _refused(message: str) -> MongoError:
 # -- sampling of queries ---------------------------------------------------------------------------
 
 
-async def configure(request: Request[Member]) -> Reply:
+async def configure(request: Request[ConfigMember]) -> Reply:
     """`configureQueryAnalyzer`."""
-    member, wanted = request.node, _configuration(request.args)
+    cluster, wanted = request.node.cluster, _configuration(request.args)
     source = await _source(request)
     options: Document = {"capped": True, "size": _SAMPLES_BYTES}
-    await member.catalog.create_quietly("config", "sampledQueries", options)
-    await store.ready(member, _ANALYZERS)
-    old, now = store.find(member, _ANALYZERS, source.ns), DatetimeMS(member.world.clock.now_ms())
+    await cluster.store.catalog.create_quietly("config", "sampledQueries", options)
+    await cluster.store.ready(_ANALYZERS)
+    old, now = (
+        cluster.store.find(_ANALYZERS, source.ns),
+        DatetimeMS(cluster.store.world.clock.now_ms()),
+    )
     row = {"_id": source.ns, "collUuid": source.first["uuid"], **wanted}
     row["stopTime" if wanted["mode"] == "off" else "startTime"] = now
-    store.write(member, [(_ANALYZERS, row)])
+    cluster.store.write([(_ANALYZERS, row)])
     before = {} if old is None else {"oldConfiguration": _configuration(old)}
     return {"newConfiguration": wanted, **before}
 
@@ -83,18 +86,18 @@ def _configuration(args: Document) -> Document:
     return {"mode": mode, "samplesPerSecond": rate}
 
 
-def analyzers(member: Member) -> list[Document]:
+def analyzers(store: CatalogStore) -> list[Document]:
     """Return the collections whose queries are sampled, with each router's share of the rate."""
-    rows = [row for row in store.unordered(member, _ANALYZERS) if row["mode"] == "full"]
-    since = member.world.clock.now_ms() - _ROUTER_ALIVE_MS
-    routers = sum(int(row["ping"]) > since for row in store.unordered(member, "mongos") if rows)
+    rows = [row for row in store.unordered(_ANALYZERS) if row["mode"] == "full"]
+    since = store.world.clock.now_ms() - _ROUTER_ALIVE_MS
+    routers = sum(int(row["ping"]) > since for row in store.unordered("mongos") if rows)
     return [{**row, "samplesPerSecond": row["samplesPerSecond"] / max(1, routers)} for row in rows]
 
 
 # -- the key ---------------------------------------------------------------------------------------
 
 
-async def analyze(request: Request[Member]) -> Reply:
+async def analyze(request: Request[ConfigMember]) -> Reply:
     """Return a key's characteristics; for the router also bounds of ranges, and the uuid."""
     args = request.args
     pattern = check_pattern(args["key"])

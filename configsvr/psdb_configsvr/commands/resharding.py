@@ -8,7 +8,9 @@ from typing import Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import check_pattern
 from psdb_base.values import Document
-from psdb_configsvr.catalog import store
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import COORDINATORS
+from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.resharding.coordinator import RESHARD
 from psdb_configsvr.shard_keys import initial_chunks
 from psdb_configsvr.shard_keys.key_indexes import check_collation
@@ -18,7 +20,6 @@ from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Handler, Reply, Request
 from psdb_shardsvr.commands.coordinated import carry_out
 from psdb_shardsvr.coordination.coordinator import Coordinator
-from psdb_shardsvr.member import Member
 
 _NO_CHUNKS: Final = 4952602
 _ROWS: Final = {
@@ -42,7 +43,7 @@ _ABORTS: Final = {
 }
 
 
-async def reshard(request: Request[Member]) -> Reply:
+async def reshard(request: Request[ConfigMember]) -> Reply:
     """`reshardCollection`."""
     args = request.args
     if args.get("unique"):
@@ -50,7 +51,7 @@ async def reshard(request: Request[Member]) -> Reply:
     check_collation("reshardCollection", args.get("collation"))
     if args.get("numInitialChunks", 1) < 1:
         raise MongoError(_NO_CHUNKS, "numInitialChunks should be > 0")
-    initial_chunks.check_count(request.node, args.get("numInitialChunks", 1))
+    initial_chunks.check_count(request.node.cluster.store, args.get("numInitialChunks", 1))
     asked: Document = {"key": check_pattern(args["key"]).spec}
     for name in ("forceRedistribution", "numInitialChunks", "reshardingUUID"):
         if name in args:
@@ -61,46 +62,46 @@ async def reshard(request: Request[Member]) -> Reply:
     return await lay_out_anew(request, asked)
 
 
-async def to_one_shard(request: Request[Member]) -> Reply:
+async def to_one_shard(request: Request[ConfigMember]) -> Reply:
     """`moveCollection`, `unshardCollection`: one chunk that is never cut."""
     asked: Document = {"key": {"_id": 1}, "unsplittable": True, "numInitialChunks": 1}
     if "toShard" in request.args:
-        shard = receiving_shard(request.node, request.args["toShard"])
+        shard = receiving_shard(request.node.cluster.store, request.args["toShard"])
         asked["shardDistribution"] = [{"shard": shard["_id"]}]
     return await lay_out_anew(request, asked)
 
 
-async def lay_out_anew(request: Request[Member], asked: Document) -> Document:
+async def lay_out_anew(request: Request[ConfigMember], asked: Document) -> Document:
     """Begin a resharding of a command's collection, or join the same one; 338 beside another."""
     ns = str(request.target)
     db, name = split_namespace(ns)
     if db in ("admin", "config", "local") or name.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, f"Can't move an internal collection: {ns}")
     document = {"_id": ns, "provenance": request.command.name, **asked}
-    if _under_way(request) is not request.node.sharding.service.joinable(RESHARD, document):
+    if _under_way(request) is not request.node.cluster.coordinators.joinable(RESHARD, document):
         raise MongoError(
             Code.RESHARD_COLLECTION_IN_PROGRESS, f"{ns} is being resharded with other options"
         )
-    return await carry_out(request, RESHARD, document)
+    return await carry_out(request, RESHARD, request.node.cluster, document)
 
 
-def _under_way(request: Request[Member]) -> Coordinator | None:
-    for change in request.node.sharding.service.running:
+def _under_way(request: Request[ConfigMember]) -> Coordinator[ClusterContext] | None:
+    for change in request.node.cluster.coordinators.running:
         if change.kind is RESHARD and change.ns == request.target and "phase" in change.document:
             return change if change.stored() is not None else None
     return None
 
 
-def _mark(change: Coordinator, flag: str) -> bool:
+def _mark(change: Coordinator[ClusterContext], flag: str) -> bool:
     """Note a wish in a resharding's document; False when it is committed already."""
     if "replacement" in (change.stored() or {}):
         return False
     change.document = {**change.document, flag: True}
-    store.write(change.member, [(store.COORDINATORS, change.document)])
+    change.context.store.write([(COORDINATORS, change.document)])
     return True
 
 
-async def abort(request: Request[Member]) -> Reply:
+async def abort(request: Request[ConfigMember]) -> Reply:
     """End a resharding that is not committed, and wait until nothing is left of it."""
     change = _under_way(request)
     if change is None:
@@ -122,7 +123,7 @@ async def abort(request: Request[Member]) -> Reply:
     return {}
 
 
-async def commit(request: Request[Member]) -> Reply:
+async def commit(request: Request[ConfigMember]) -> Reply:
     """Have writes held back as soon as all is copied once, however much has changed since."""
     change = _under_way(request)
     if change is None:
@@ -134,7 +135,7 @@ async def commit(request: Request[Member]) -> Reply:
     return {}
 
 
-async def clean_up(request: Request[Member]) -> Reply:
+async def clean_up(request: Request[ConfigMember]) -> Reply:
     """Confirm that nothing is left: a resharding does not end before it has tidied up."""
     if _under_way(request) is not None:
         raise MongoError(

@@ -5,10 +5,10 @@ from __future__ import annotations
 from itertools import pairwise
 
 from psdb_base.values import Document
-from psdb_configsvr.catalog import chunks, store
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.member import ConfigMember
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.member import Member
 
 
 def _of_chunks(found: chunks.Map) -> list[Document]:
@@ -60,13 +60,13 @@ def _inconsistency(
     }
 
 
-async def check_metadata(request: Request[Member]) -> Reply:
+async def check_metadata(request: Request[ConfigMember]) -> Reply:
     """Return what is inconsistent in the catalog: nothing, or rows that say what."""
-    member, rows = request.node, []
-    for row in store.documents(member, "collections"):
-        found = chunks.Map(member, row)
+    cluster, rows = request.node.cluster, []
+    for row in cluster.store.documents("collections"):
+        found = chunks.Map(cluster.store, row)
         rows += _of_chunks(found)
-        if store.find(member, "databases", split_namespace(row["_id"])[0]) is None:
+        if cluster.store.find("databases", split_namespace(row["_id"])[0]) is None:
             rows.append(
                 _inconsistency(
                     "HiddenShardedCollection",

@@ -1,0 +1,34 @@
+"""The collaborators of the operations that change the sharding catalog."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from msgspec import Struct
+
+from psdb_configsvr.catalog.store import CatalogStore
+from psdb_server.parameters import Parameters
+from psdb_shardsvr.coordination.coordinator import PrimaryOnlyService
+from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_world.log import Logger
+
+
+class ClusterContext(Struct, frozen=True):
+    """The context of the config server's coordinators and of the balancer.
+
+    Attributes:
+        store: The sharding catalog.
+        peers: The connections to the shards.
+        coordinators: The running catalog changes and their DDL locks.
+        linearize: Confirms that this member is still the primary.
+        seals: When the last lease ends, for each foreign database whose writes are blocked.
+
+    """
+
+    store: CatalogStore
+    peers: ClusterPeers
+    coordinators: PrimaryOnlyService
+    parameters: Parameters
+    log: Logger
+    linearize: Callable[[], Awaitable[None]]
+    seals: dict[str, float] = {}

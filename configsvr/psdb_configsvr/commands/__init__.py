@@ -1,0 +1,1 @@
+"""Command handlers of the config server. `table` lists them all."""

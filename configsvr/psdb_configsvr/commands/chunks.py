@@ -1,0 +1,276 @@
+"""Commands that move, split and merge chunks."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.zones import Zones
+from psdb_configsvr.member import ConfigMember
+from psdb_configsvr.migration.coordinator import CHUNKS_MAX, chunk_by, merge_runs, move, open_ended
+from psdb_configsvr.shards.participants import command_on, shard_row
+from psdb_query.describe import text_of
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.commands.coordinated import detached
+
+
+async def move_chunk(request: Request[ConfigMember]) -> Reply:
+    """`moveChunk`: the chunk that holds a document (`find`) or has these bounds."""
+    cluster, args = request.node.cluster, request.args
+    ns, began = str(request.target), request.node.cluster.store.world.clock.monotonic()
+    split_namespace(ns)
+    found = chunks.map_of(cluster.store, ns)
+    recipient = shard_row(cluster.store, args["to"])["_id"]
+    chunk = chunk_by(found, args)
+    size = args.get("maxChunkSizeBytes") or 2 * chunks.chunk_bytes(cluster.store, found.row)
+    await _move_checked(request, found, chunk, recipient, size)
+    return {"millis": int((cluster.store.world.clock.monotonic() - began) * 1000)}
+
+
+async def _move_checked(
+    request: Request[ConfigMember], found: chunks.Map, chunk: Document, recipient: str, size: int
+) -> None:
+    cluster, args = request.node.cluster, request.args
+    zone = Zones(cluster.store, found).of(chunk)
+    row = shard_row(cluster.store, recipient)
+    if zone is not None and zone not in row.get("tags", []):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"the chunk belongs to zone {zone}, to which shard {recipient} does not",
+        )
+    if row.get("draining"):
+        raise MongoError(Code.ILLEGAL_OPERATION, f"Shard {recipient} is currently draining")
+    bounds = {"min": chunk["min"], "max": chunk["max"]}
+    await move(
+        cluster,
+        found.ns,
+        bounds,
+        recipient,
+        force_jumbo=bool(args.get("forceJumbo", False)),
+        wait_for_delete=bool(args.get("waitForDelete", args.get("_waitForDelete", False))),
+        bytes_max=size,
+    )
+
+
+async def move_range(request: Request[ConfigMember]) -> Reply:
+    """`moveRange`: from `min` to `max`, one of which may be left out."""
+    cluster, args = request.node.cluster, request.args
+    ns = str(request.target)
+    split_namespace(ns)
+    found = chunks.map_of(cluster.store, ns)
+    recipient = shard_row(cluster.store, args["toShard"])["_id"]
+    low, high = args.get("min"), args.get("max")
+    if low is None and high is None:
+        raise MongoError(Code.INVALID_OPTIONS, "Must specify at least one of min and max")
+    size = chunks.chunk_bytes(cluster.store, found.row)
+    if low is not None:
+        chunk = found.at(low)
+    else:
+        assert high is not None
+        chunk = found.below(high)
+    if low is None or high is None:
+        low, high = await open_ended(cluster, found, chunk, low, high, size)
+    if found.key(low) >= found.key(high):
+        raise MongoError(Code.INVALID_OPTIONS, "min must be below max")
+    part = {**chunk, "min": low, "max": high}
+    if found.key(chunk["max"]) < found.key(high) or found.key(low) < found.key(chunk["min"]):
+        raise MongoError(Code.BAD_VALUE, "the range must lie within one chunk")
+    await _move_checked(request, found, part, recipient, 2 * size)
+    return {}
+
+
+async def split_chunk(request: Request[ConfigMember]) -> Reply:
+    """`split`: a chunk at a key, in the middle of the one that holds a key, or by its bounds."""
+    cluster, args = request.node.cluster, request.args
+    ns = str(request.target)
+    split_namespace(ns)
+    given = [name for name in ("find", "middle", "bounds") if name in args]
+    if len(given) != 1:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "need to specify exactly one of find, bounds, and middle"
+        )
+    found = chunks.map_of(cluster.store, ns)
+    point = args.get("middle")
+    if point is not None:
+        chunk = found.at(point)
+        if found.key(chunk["min"]) == found.key(point):
+            raise MongoError(
+                Code.BAD_VALUE,
+                f"new split key {text_of(point)} is a boundary key of existing chunk "
+                f"[{text_of(chunk['min'])}, {text_of(chunk['max'])})",
+            )
+    else:
+        chunk = chunk_by(found, args)
+        reply = await command_on(
+            cluster,
+            chunk["shard"],
+            {
+                "_shardsvrMedian": 1,
+                "ns": ns,
+                "keyPattern": found.row["key"],
+                "min": chunk["min"],
+                "max": chunk["max"],
+            },
+        )
+        point = reply["median"]
+        if point is None:
+            raise MongoError(Code.OPERATION_FAILED, "cannot find median in chunk, possibly empty")
+    async with cluster.coordinators.lock(ns):
+        await cluster.store.ready("chunks")
+        found = chunks.map_of(cluster.store, ns)
+        chunk = found.at(point)
+        if found.key(chunk["min"]) != found.key(point):
+            chunks.split(cluster.store, found, chunk, [point])
+    await cluster.store.note(
+        "split",
+        ns,
+        {
+            "before": {"min": chunk["min"], "max": chunk["max"]},
+            "left": {"min": chunk["min"], "max": point},
+            "right": {"min": point, "max": chunk["max"]},
+        },
+    )
+    return {}
+
+
+async def merge_chunks(request: Request[ConfigMember]) -> Reply:
+    """`mergeChunks`: neighbours on one shard between two bounds."""
+    cluster, args = request.node.cluster, request.args
+    ns = str(request.target)
+    split_namespace(ns)
+    bounds = args["bounds"]
+    if len(bounds) != 2 or any(type(one) is not dict for one in bounds):
+        raise MongoError(Code.BAD_VALUE, "Invalid bounds: two documents are needed")
+    async with cluster.coordinators.lock(ns):
+        await cluster.store.ready("chunks")
+        found = chunks.map_of(cluster.store, ns)
+        for bound in bounds:
+            found.key(bound)  # sees that the fields are those of the shard key
+        parts = found.between(bounds[0], bounds[1])
+        if not parts or parts[0]["min"] != bounds[0] or parts[-1]["max"] != bounds[1]:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                f"could not merge chunks, collection {ns} has no chunks "
+                f"with exactly the bounds {text_of(bounds[0])} and {text_of(bounds[1])}",
+            )
+        if len({part["shard"] for part in parts}) > 1:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION, "could not merge chunks, they are on several shards"
+            )
+        if len(parts) > 1:
+            chunks.merge(cluster.store, found, parts)
+    await cluster.store.note("merge", ns, {"merged": parts})
+    return {}
+
+
+async def merge_all(request: Request[ConfigMember]) -> Reply:
+    """`mergeAllChunksOnShard`: all runs of mergeable chunks of a collection on a shard."""
+    cluster, ns = request.node.cluster, str(request.target)
+    shard = shard_row(cluster.store, request.args["shard"])["_id"]
+    most = request.args.get("maxNumberOfChunksToMerge", CHUNKS_MAX)
+    async with cluster.coordinators.lock(ns):
+        await cluster.store.ready("chunks")
+        count = merge_runs(cluster.store, ns, shard, most)
+    if count:
+        await cluster.store.note("autoMerge", ns, {"shard": shard, "merged": count})
+    return {}
+
+
+async def clear_jumbo(request: Request[ConfigMember]) -> Reply:
+    """`clearJumboFlag`."""
+    cluster, ns = request.node.cluster, str(request.target)
+    async with cluster.coordinators.lock(ns):
+        await cluster.store.ready("chunks")
+        found = chunks.map_of(cluster.store, ns)
+        chunk = chunk_by(found, request.args)
+        if chunk.get("jumbo"):
+            version = Timestamp(found.version.time + 1, 0)
+            rest = {name: value for name, value in chunk.items() if name != "jumbo"}
+            cluster.store.write([("chunks", {**rest, "lastmod": version})])
+    return {}
+
+
+_WHICH: Final = (Field("find", "object"), Field("bounds", "array"))
+
+
+COMMANDS = (
+    Command(
+        "clearJumboFlag",
+        clear_jumbo,
+        _WHICH,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Let a chunk be moved again.",
+    ),
+    Command(
+        "mergeAllChunksOnShard",
+        merge_all,
+        (Field("shard", "string", required=True), Field("maxNumberOfChunksToMerge", "count")),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Merge a shard's chunks.",
+    ),
+    Command(
+        "mergeChunks",
+        merge_chunks,
+        (Field("bounds", "array", required=True),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Merge neighbouring chunks.",
+    ),
+    Command(
+        "moveChunk",
+        detached(move_chunk),
+        (
+            *_WHICH,
+            Field("to", "string", required=True),
+            Field("forceJumbo", "safe bool"),
+            Field("waitForDelete", "safe bool"),
+            Field("_waitForDelete", "safe bool"),
+            Field("secondaryThrottle", "safe bool"),
+            Field("_secondaryThrottle", "safe bool"),
+            Field("maxChunkSizeBytes", "int"),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Move a chunk to another shard.",
+    ),
+    Command(
+        "moveRange",
+        detached(move_range),
+        (
+            Field("toShard", "string", required=True),
+            Field("min", "object"),
+            Field("max", "object"),
+            Field("forceJumbo", "safe bool"),
+            Field("waitForDelete", "safe bool"),
+            Field("secondaryThrottle", "safe bool"),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Move a range to another shard.",
+    ),
+    Command(
+        "split",
+        split_chunk,
+        (*_WHICH, Field("middle", "object")),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Split a chunk.",
+    ),
+)

@@ -1,0 +1,148 @@
+"""Commands that drop, rename, refine and move collections and databases."""
+
+from __future__ import annotations
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import check_pattern
+from psdb_configsvr.catalog import engines, routing
+from psdb_configsvr.ddl.drop_collection import DROP
+from psdb_configsvr.ddl.drop_database import DROP_DATABASE
+from psdb_configsvr.ddl.move_primary import MOVE_PRIMARY
+from psdb_configsvr.ddl.refine_key import REFINE
+from psdb_configsvr.ddl.rename_collection import RENAME
+from psdb_configsvr.foreign.move import FOREIGN_MOVE
+from psdb_configsvr.member import ConfigMember
+from psdb_configsvr.shards.participants import receiving_shard
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.namespaces import check_new_collection_name, split_namespace
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.commands.coordinated import carry_out
+
+
+async def drop_collection(request: Request[ConfigMember]) -> Reply:
+    """Drop a sharded collection; tells whether it was one."""
+    return {
+        "dropped": True,
+        **await carry_out(request, DROP, request.node.cluster, {"_id": request.args["ns"]}),
+    }
+
+
+async def drop_database(request: Request[ConfigMember]) -> Reply:
+    """Drop a database with all its collections on all shards; tells whether it was there."""
+    document = {"_id": request.args["database"]}
+    return {
+        "existed": True,
+        **await carry_out(request, DROP_DATABASE, request.node.cluster, document),
+    }
+
+
+async def move_primary(request: Request[ConfigMember]) -> Reply:
+    """`movePrimary`."""
+    db = str(request.target)
+    if db in ("admin", "config", "local"):
+        raise MongoError(Code.INVALID_OPTIONS, f"Can't move primary for {db} database")
+    cluster = request.node.cluster
+    target = receiving_shard(cluster.store, request.args["to"], any_engine=True)
+    stays_here = "engine" not in target and not engines.is_foreign(
+        cluster.store, routing.database_row(cluster.store, db)["primary"]
+    )
+    kind = MOVE_PRIMARY if stays_here else FOREIGN_MOVE
+    await carry_out(request, kind, request.node.cluster, {"_id": db, "to": target["_id"]})
+    return {"primary": target["_id"]}
+
+
+async def refine(request: Request[ConfigMember]) -> Reply:
+    """`refineCollectionShardKey`."""
+    ns, args = str(request.target), request.args
+    split_namespace(ns)
+    check_pattern(args["key"])
+    return await carry_out(
+        request,
+        REFINE,
+        request.node.cluster,
+        {
+            "_id": ns,
+            "key": args["key"],
+            "enforceUniquenessCheck": bool(args.get("enforceUniquenessCheck", True)),
+        },
+    )
+
+
+async def rename(request: Request[ConfigMember]) -> Reply:
+    """Rename within a database; a request with the same `id` as one that is done does nothing."""
+    ns, args = str(request.target), request.args
+    db, name = split_namespace(args["to"])
+    check_new_collection_name(db, name)
+    if ns == args["to"]:
+        raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
+    if split_namespace(ns)[0] != db:
+        raise MongoError(
+            Code.COMMAND_FAILED,
+            f"Source and destination collections must be on the same database because {ns} is "
+            "sharded.",
+        )
+    if type(args.get("dropTarget", False)) not in (bool, Binary):
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            "BSON field 'renameCollection.dropTarget' is the wrong type, expected types "
+            "'[binData, bool]'",
+        )
+    asked = {name: args.get(name) for name in ("id", "to", "dropTarget", "collectionUUID")}
+    return await carry_out(request, RENAME, request.node.cluster, {"_id": ns, **asked})
+
+
+COMMANDS = (
+    Command(
+        "_configsvrDropCollection",
+        drop_collection,
+        (Field("ns", "string", required=True),),
+        admin_only=True,
+        writes=True,
+        help="Internal: drop a sharded collection.",
+    ),
+    Command(
+        "_configsvrDropDatabase",
+        drop_database,
+        (Field("database", "string", required=True),),
+        admin_only=True,
+        writes=True,
+        help="Internal: drop a database on all shards.",
+    ),
+    Command(
+        "movePrimary",
+        move_primary,
+        (Field("to", "string", required=True),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Move a database's primary shard.",
+    ),
+    Command(
+        "refineCollectionShardKey",
+        refine,
+        (Field("key", "object", required=True), Field("enforceUniquenessCheck", "safe bool")),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Add fields to a shard key.",
+    ),
+    Command(
+        "_configsvrRenameCollection",
+        rename,
+        (
+            Field("id", "uuid", required=True),
+            Field("to", "string", required=True),
+            Field("dropTarget", "any"),
+            Field("collectionUUID", "uuid"),
+            Field("stayTemp", "bool"),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Internal: rename on all shards.",
+    ),
+)

@@ -1,0 +1,184 @@
+"""Commands by which routers and shards read routes and commit migrations."""
+
+from __future__ import annotations
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.routing import OUTCOMES, drop_ended, fence, outcome_row, replacement
+from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
+from psdb_configsvr.member import ConfigMember
+from psdb_server.arguments.fields import Field
+from psdb_server.dispatch.command import Command, Reply, Request
+
+
+async def get_routing(request: Request[ConfigMember]) -> Reply:
+    """Return a database's row, a collection's, and its chunks (those since a version)."""
+    cluster, ns = request.node.cluster, request.args["ns"]
+    reply: Document = {"database": cluster.store.find("databases", ns.partition(".")[0])}
+    row = cluster.store.find("collections", ns)
+    reply["collection"] = row
+    if row is None:
+        return reply
+    found = chunks.Map(cluster.store, row)
+    since = request.args.get("since")
+    if request.args.get("timestamp") != row["timestamp"]:
+        since = None
+    reply["full"] = since is None
+    reply["chunks"] = [
+        {
+            "min": chunk["min"],
+            "max": chunk["max"],
+            "shard": chunk["shard"],
+            "lastmod": chunk["lastmod"],
+        }
+        for chunk in (found.chunks if since is None else found.since(since))
+    ]
+    return reply
+
+
+async def get_ownership(request: Request[ConfigMember]) -> Reply:
+    """Return what a shard owns of a collection, its database's row, the outcome of a change."""
+    cluster, args = request.node.cluster, request.args
+    ns = args["ns"]
+    await drop_ended(cluster.store, ns)
+    row = cluster.store.find("collections", ns)
+    found = cluster.store.find(OUTCOMES, args["id"]) if "id" in args else None
+    return {
+        "outcome": None if found is None else found["outcome"],
+        "database": cluster.store.find("databases", ns.partition(".")[0]),
+        "ownership": None if row is None else _ownership(chunks.Map(cluster.store, row), args),
+    } | replacement(cluster.store, ns)
+
+
+def _ownership(found: chunks.Map, args: Document) -> Document:
+    """Return what a shard owns: what has changed of it when it knows the rest."""
+    if "since" in args and args.get("timestamp") == found.row["timestamp"]:
+        return found.ownership_since(args["shard"], args["since"])
+    return found.ownership(args["shard"])
+
+
+async def commit_migration(request: Request[ConfigMember]) -> Reply:
+    """Give a range to its recipient, unless the migration was fenced or somebody was first."""
+    cluster, args = request.node.cluster, request.args
+    await cluster.store.ready("chunks", OUTCOMES)
+    outcome = cluster.store.find(OUTCOMES, args["id"])
+    if outcome is not None:
+        if outcome["outcome"] == "committed":
+            return {}
+        raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, "the migration was fenced")
+    found = chunks.map_of(cluster.store, args["ns"])
+    if found.row["uuid"] != args["uuid"]:
+        raise MongoError(
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{found.ns} is another collection now"
+        )
+    chunks.check_may_migrate(found.row)
+    if cluster.store.find("shards", args["toShard"]) is None:
+        raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {args['toShard']} does not exist")
+    chunks.hand_over(
+        cluster.store,
+        found,
+        args["range"],
+        args["fromShard"],
+        args["toShard"],
+        [(OUTCOMES, outcome_row(cluster.store, args["id"], "committed", found.ns))],
+    )
+    return {}
+
+
+async def fence_migration(request: Request[ConfigMember]) -> Reply:
+    """Return an outcome; what is not committed by now never will be."""
+    return {"outcome": await fence(request.node.cluster.store, request.args["id"])}
+
+
+async def lease(request: Request[ConfigMember]) -> Reply:
+    """Return for how many seconds a router may rely on a database's row; 0 while it must wait."""
+    cluster, db = request.node.cluster, str(request.target)
+    await cluster.linearize()  # a primary that is deposed, and does not know, grants none
+    row = cluster.store.find("databases", db)
+    if row is None or row["version"] != request.args["version"]:
+        raise MongoError(
+            Code.STALE_DB_VERSION, f"version mismatch for database {db}", extra={"db": db}
+        )
+    seals, now = cluster.seals, cluster.store.world.clock.monotonic()
+    if db in seals:
+        if not request.args["begun"] or now >= seals[db]:
+            return {"seconds": 0.0}
+        seals[db] = now + WAIT_SECONDS
+    return {"seconds": LEASE_SECONDS}
+
+
+COMMANDS = (
+    Command(
+        "_configsvrCommitMigration",
+        commit_migration,
+        (
+            Field("id", "uuid", required=True),
+            Field("ns", "string", required=True),
+            Field("uuid", "uuid", required=True),
+            Field("range", "object", required=True),
+            Field("fromShard", "string", required=True),
+            Field("toShard", "string", required=True),
+        ),
+        admin_only=True,
+        writes=True,
+        help="Internal: a range changes hands.",
+    ),
+    Command(
+        "_configsvrFenceMigration",
+        fence_migration,
+        (Field("id", "uuid", required=True),),
+        admin_only=True,
+        writes=True,
+        help="Internal: how a migration ended, for ever.",
+    ),
+    Command(
+        "_configsvrGetOwnership",
+        get_ownership,
+        (
+            Field("ns", "string", required=True),
+            Field("shard", "string", required=True),
+            Field("id", "uuid"),
+            Field("timestamp", "timestamp"),
+            Field("since", "timestamp"),
+        ),
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
+        help="Internal: what a shard owns.",
+    ),
+    Command(
+        "_configsvrGetRouting",
+        get_routing,
+        (
+            Field("ns", "string", required=True),
+            Field("timestamp", "timestamp"),
+            Field("since", "timestamp"),
+        ),
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
+        help="Internal: a collection's chunks.",
+    ),
+    Command(
+        "_configsvrReadRouting",
+        get_routing,
+        (
+            Field("ns", "string", required=True),
+            Field("timestamp", "timestamp"),
+            Field("since", "timestamp"),
+        ),
+        admin_only=True,
+        help="Internal: a collection's chunks, as a secondary knows them.",
+    ),
+    Command(
+        "_configsvrLease",
+        lease,
+        (Field("version", "object", required=True), Field("begun", "bool", required=True)),
+        target="string",
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
+        help="Internal: a router relies on where a database is.",
+    ),
+)

@@ -1,0 +1,124 @@
+"""`enableSharding` and `shardCollection`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.namespaces import check_database_name
+from psdb_base.shard_keys import KeyPattern, check_pattern
+from psdb_base.values import Document
+from psdb_configsvr.catalog import chunks, sharding_catalog, zones
+from psdb_configsvr.commands.resharding import lay_out_anew
+from psdb_configsvr.ddl.shard_collection import SHARD_COLLECTION, prepare
+from psdb_configsvr.member import ConfigMember
+from psdb_configsvr.shard_keys import time_series
+from psdb_configsvr.shard_keys.key_indexes import check_collation
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.commands.coordinated import carry_out
+
+_INTERNAL: Final = ("admin", "config", "local")
+
+_RESHARDED_BY: Final = ("key", "numInitialChunks", "unique")
+
+
+async def enable_sharding(request: Request[ConfigMember]) -> Reply:
+    """`enableSharding`: sees that the database exists; nothing else is needed since 6.0."""
+    name = str(request.target)
+    check_database_name(name)
+    if name in _INTERNAL:
+        raise MongoError(
+            Code.INVALID_OPTIONS, f"Enabling sharding on the {name} database is not allowed"
+        )
+    await sharding_catalog.database(
+        request.node.cluster.store, name, request.args.get("primaryShard")
+    )
+    return {}
+
+
+async def shard_collection(request: Request[ConfigMember]) -> Reply:
+    """`shardCollection`."""
+    ns, args = str(request.target), request.args
+    db, name = split_namespace(ns)
+    if db in _INTERNAL or name.startswith("system."):
+        raise MongoError(Code.ILLEGAL_OPERATION, f"can't shard internal namespace {ns}")
+    _check_options(args, check_pattern(args["key"]))
+    await sharding_catalog.database(request.node.cluster.store, db, None)
+    options = {field.name: args[field.name] for field in _OPTIONS if field.name in args}
+    row = request.node.cluster.store.find("collections", ns)
+    if row is None or chunks.is_sharded(row):
+        await carry_out(request, SHARD_COLLECTION, request.node.cluster, {"_id": ns, **options})
+    else:
+        await _shard_moved(request, chunks.Map(request.node.cluster.store, row))
+    return {"collectionsharded": ns}
+
+
+async def _shard_moved(request: Request[ConfigMember], found: chunks.Map) -> None:
+    """Shard a collection that has a row already, since it was moved: that is a resharding."""
+    cluster, args = request.node.cluster, request.args
+    await prepare(cluster, found.ns, KeyPattern(args["key"]), args, found.owners[0])
+    asked = {name: one for name, one in args.items() if name in _RESHARDED_BY}
+    await lay_out_anew(
+        request,
+        {
+            **asked,
+            "zones": [
+                {"zone": tag["tag"], "min": tag["min"], "max": tag["max"]}
+                for tag in zones.zones_of(cluster.store, found.ns)
+            ],
+        },
+    )
+
+
+def _check_options(args: Document, pattern: KeyPattern) -> None:
+    time_series.check_key(pattern, args.get("timeseries"))
+    if args.get("unique") and pattern.hashed is not None:
+        raise MongoError(Code.INVALID_OPTIONS, "hashed shard keys cannot be declared unique.")
+    if args.get("numInitialChunks") and pattern.hashed is None:
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            "numInitialChunks is not supported when the collection is not hashed",
+        )
+    if args.get("presplitHashedZones") and pattern.hashed is None:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "presplitHashedZones is only supported for hashed shard keys"
+        )
+    check_collation("shardCollection", args.get("collation"))
+
+
+_OPTIONS: Final = (
+    Field("key", "object", required=True),
+    Field("unique", "safe bool"),
+    Field("numInitialChunks", "count"),
+    Field("presplitHashedZones", "safe bool"),
+    Field("collation", "object"),
+    Field("timeseries", "object"),
+    Field("implicitlyCreateIndex", "safe bool"),
+    Field("enforceUniquenessCheck", "safe bool"),
+)
+
+
+COMMANDS = (
+    Command(
+        "enableSharding",
+        enable_sharding,
+        (Field("primaryShard", "string"),),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Create a database.",
+    ),
+    Command(
+        "shardCollection",
+        shard_collection,
+        _OPTIONS,
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Shard a collection.",
+    ),
+)

@@ -1,0 +1,126 @@
+"""Commands that assign shards and key ranges to zones."""
+
+from __future__ import annotations
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import KeyPattern
+from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog.zones import check_overlap, required_shard, tag_row, whole, zones_of
+from psdb_configsvr.member import ConfigMember
+from psdb_query.describe import text_of
+from psdb_server.arguments.fields import Field, type_name
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import Command, Reply, Request
+
+
+async def add_shard_to_zone(request: Request[ConfigMember]) -> Reply:
+    """`addShardToZone`."""
+    cluster, name, zone = request.node.cluster, str(request.target), request.args["zone"]
+    await cluster.store.ready("shards")
+    row = required_shard(cluster.store, name)
+    if zone not in row.get("tags", []):
+        cluster.store.write([("shards", {**row, "tags": [*row.get("tags", []), zone]})])
+    return {}
+
+
+async def remove_shard_from_zone(request: Request[ConfigMember]) -> Reply:
+    """`removeShardFromZone`; 163 ZoneStillInUse for the last shard of a zone with ranges."""
+    cluster, name, zone = request.node.cluster, str(request.target), request.args["zone"]
+    await cluster.store.ready("shards")
+    row = required_shard(cluster.store, name)
+    if zone not in row.get("tags", []):
+        return {}
+    others = [
+        one
+        for one in cluster.store.unordered("shards")
+        if one["_id"] != name and zone in one.get("tags", [])
+    ]
+    used = any(tag["tag"] == zone for tag in cluster.store.unordered("tags"))
+    if not others and used:
+        raise MongoError(
+            Code.ZONE_STILL_IN_USE,
+            f"at least one shard is required for the zone {zone}: ranges are assigned to it",
+        )
+    kept = [one for one in row["tags"] if one != zone]
+    cluster.store.write([("shards", {**row, "tags": kept})])
+    return {}
+
+
+async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
+    """`updateZoneKeyRange`: assign a range to a zone, or (zone null) take it out."""
+    cluster, args = request.node.cluster, request.args
+    ns = str(request.target)
+    split_namespace(ns)
+    await cluster.store.ready("tags", "chunks")
+    collection = cluster.store.find("collections", ns)
+    collection = collection if chunks.is_sharded(collection) else None
+    names = collection["key"] if collection is not None else args["min"]
+    pattern = KeyPattern(dict.fromkeys(names, 1) if collection is None else names)
+    low = whole(pattern, args["min"])
+    high = whole(pattern, args["max"])
+    if pattern.bound_key(low) >= pattern.bound_key(high):
+        raise MongoError(
+            Code.FAILED_TO_PARSE, f"max: {text_of(high)} should be greater than min: {text_of(low)}"
+        )
+    zone = args.get("zone")
+    if "zone" not in request.body:
+        raise MongoError(
+            40414, "BSON field 'updateZoneKeyRange.zone' is missing but a required field"
+        )
+    if zone is not None and type(zone) is not str:
+        raise MongoError(
+            Code.TYPE_MISMATCH,
+            f'"zone" had the wrong type. Expected string, found {type_name(zone)}',
+        )
+    if zone is None:
+        gone = [
+            row for row in zones_of(cluster.store, ns) if row["min"] == low and row["max"] == high
+        ]
+        cluster.store.write([], [("tags", row["_id"]) for row in gone])
+        return {}
+    if not any(zone in row.get("tags", []) for row in cluster.store.unordered("shards")):
+        raise MongoError(Code.ZONE_NOT_FOUND, f"zone {zone} does not exist")
+    check_overlap(cluster.store, ns, pattern, low, high, zone)
+    cluster.store.write([("tags", tag_row(ns, low, high, zone))])
+    return {}
+
+
+_ZONE = Field("zone", "string", required=True)
+
+
+COMMANDS = (
+    Command(
+        "addShardToZone",
+        add_shard_to_zone,
+        (_ZONE,),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Put a shard into a zone.",
+    ),
+    Command(
+        "removeShardFromZone",
+        remove_shard_from_zone,
+        (_ZONE,),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Take a shard out of a zone.",
+    ),
+    Command(
+        "updateZoneKeyRange",
+        update_zone_key_range,
+        (
+            Field("min", "object", required=True),
+            Field("max", "object", required=True),
+            Field("zone", "any"),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        write_concern=True,
+        help="Assign a range of keys to a zone.",
+    ),
+)

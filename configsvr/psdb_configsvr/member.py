@@ -1,0 +1,41 @@
+"""The wiring of the components that a config server adds to a member."""
+
+from __future__ import annotations
+
+from psdb_base.values import Document
+from psdb_configsvr.balancer.loop import Balancer
+from psdb_configsvr.catalog import routing, shard_hosts
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_configsvr.catalog.store import CatalogStore
+from psdb_server.dispatch.command import CommandTable
+from psdb_shardsvr.member import Member
+from psdb_world.ports import World
+
+
+class ConfigMember(Member):
+    """A member that also keeps the sharding catalog and runs the balancer.
+
+    Command handlers see this class; `ConfigServer` binds it to the table of those handlers.
+    """
+
+    is_config_server = True
+
+    def __init__(self, world: World, table: CommandTable, options: Document, dbpath: str) -> None:
+        super().__init__(world, table, options, dbpath)
+        store = CatalogStore(self.storage, self.catalog, world, self.clock, lambda: self.host)
+        self.cluster = ClusterContext(
+            store,
+            self.peers,
+            self.coordinators,
+            self.parameters,
+            self.sharding.log,
+            self.read_concern.linearize,
+        )
+        self.balancer = Balancer(self.cluster, self.replication)
+
+    async def start(self) -> None:
+        """Start the member and its background work, which is idle unless this is the primary."""
+        await super().start()
+        self.spawn(self.balancer.run())
+        self.spawn(shard_hosts.follow(self.cluster, self.replication))
+        self.spawn(routing.forget_outcomes(self.cluster.store, self.replication))

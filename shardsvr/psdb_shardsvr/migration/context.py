@@ -1,0 +1,144 @@
+"""The in-memory state of the migrations to and from this shard, and their collaborators."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from typing import Any
+
+from psdb_server.sessions.cursors import Cursors
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.coordination.coordinator import Coordinator, PrimaryOnlyService
+from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_shardsvr.core.shard_identity import ShardIdentity
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.migration.copies import Copies
+from psdb_shardsvr.sharding.state import ShardingState
+from psdb_store.records.collection import Collection
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import World
+
+
+@dataclass(slots=True)
+class Incoming:
+    """A migration to here under way.
+
+    Attributes:
+        ns: The collection.
+        donor: The shard that gives.
+        seen: When it last sent something, by the monotonic clock.
+        measurements: What has come of a time-series collection.
+
+    """
+
+    ns: str
+    donor: str
+    seen: float
+    measurements: Copies | None = None
+
+
+class Arrival:
+    """A move of a database to here.
+
+    Attributes:
+        identifier: The move's id.
+        accepted: The config server has said that it is still open, and more may come.
+        made: Collections that were made for it.
+
+    """
+
+    __slots__ = ("accepted", "identifier", "made")
+
+    def __init__(self, identifier: bytes) -> None:
+        self.identifier = identifier
+        self.accepted = False
+        self.made: set[str] = set()
+
+
+class Arrivals:
+    """The moves to here.
+
+    Attributes:
+        latest: The one that was told of last, by database.
+        step: Held by each step of a move.
+
+    """
+
+    def __init__(self) -> None:
+        self.latest: dict[str, Arrival] = {}
+        self.step = asyncio.Lock()
+
+
+@dataclass(slots=True)
+class Successor:
+    """A collection that is being filled.
+
+    Attributes:
+        collection: It, under its temporary name.
+        copies: What each donor has given.
+        taken: The number of the last batch: one that comes late or twice is left alone.
+
+    """
+
+    collection: Collection
+    copies: dict[str, Copies] = field(default_factory=dict)
+    taken: int = 0
+
+
+class Migrations:
+    """The context shared by chunk migration, `movePrimary` and resharding on one shard.
+
+    The state below belongs to one term as primary; a later primary recovers from the log.
+
+    Attributes:
+        incoming: The chunk migrations to this shard that are in progress, by id.
+        arrivals: The databases that are moving to this shard.
+        successors: The collections that a resharding is filling on this shard, by UUID.
+        wake: Set to make the range deleter run at once.
+
+    """
+
+    def __init__(
+        self,
+        sharding: ShardingState,
+        storage: Storage,
+        catalog: LocalCatalog,
+        identity: ShardIdentity,
+        peers: ClusterPeers,
+        coordinators: PrimaryOnlyService,
+        cursors: Cursors,
+        clock: HybridClock,
+        world: World,
+    ) -> None:
+        self.sharding = sharding
+        self.storage = storage
+        self.catalog = catalog
+        self.identity = identity
+        self.peers = peers
+        self.coordinators = coordinators
+        self.cursors = cursors
+        self.clock = clock
+        self.world = world
+        self.incoming: dict[bytes, Incoming] = {}
+        self.arrivals = Arrivals()
+        self.successors: dict[bytes, Successor] = {}
+        self.wake = asyncio.Event()
+
+    def reset(self) -> None:
+        """End what a term as primary had under way: a later primary recovers it from the log."""
+        self.sharding.sections.open_all()
+        self.incoming = {}
+        self.successors = {}
+        self.arrivals = Arrivals()
+
+    @property
+    def donating(self) -> Coordinator[Any] | None:
+        """The migration away from here that was begun here, None without one."""
+        for change in self.coordinators.running:
+            if change.kind.name == "moveRange" and change.is_new:
+                return change
+        return None
+
+    def donates(self, ns: str) -> bool:
+        """Tell whether a part of a collection is on its way to another shard."""
+        return self.donating is not None and self.donating.ns == ns
