@@ -18,7 +18,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_shardsvr.replication import log_format
+from psdb_shardsvr.replication import log_format, seed_data
 from psdb_store.log.segments import FORMAT
 
 if TYPE_CHECKING:
@@ -224,7 +224,7 @@ def describe(replica_set: ReplicaSet) -> Document:
         "life": replica_set.life,
         "state": replica_set.state,
         "term": Int64(replica_set.term),
-        "hasData": engine.log_end > 0,
+        "hasData": engine.log_end > 0 and not seed_data.is_discardable(engine),
         "applied": op_time(state.last_time, state.applier.applied.term),
         "appliedWall": DatetimeMS(state.last_wall),
         "durable": op_time(state.last_time, state.applier.applied.term),

@@ -94,6 +94,7 @@ def _check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
 async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> ReplSetConfig:
     """Ask every member for its id; check that they may found a set together."""
     own_id = replica_set.member.engine.member.id
+    has_data = replica_set.member.engine.log_end > 0
     rows: list[MemberConfig] = []
     for row in config.members:
         view = await replica_set.heartbeats.ask(row.host)
@@ -104,7 +105,10 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
                 f"responded affirmatively: {row.host} failed with {view.error}",
             )
         _check_newcomer(replica_set, config, row, view, own_id)
-        rows.append(msgspec.structs.replace(row, member_id=view.member_id))
+        # Existing data reaches the others by snapshot, which requires a committed configuration.
+        # They therefore start as learners, so that this member can commit it alone.
+        learner = has_data and view.member_id != own_id and row.votes == 1
+        rows.append(msgspec.structs.replace(row, member_id=view.member_id, newly_added=learner))
     own = [row for row in rows if row.member_id == own_id]
     if not own:
         raise _invalid(

@@ -18,7 +18,7 @@ from psdb_raft.values import RoleChange
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_shardsvr.core.role import ReplicationRole
-from psdb_shardsvr.replication import identity, log_format, membership, states, stepdown
+from psdb_shardsvr.replication import identity, log_format, membership, seed_data, states, stepdown
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
@@ -184,12 +184,7 @@ class ReplicaSet(ReplicationRole):
         try:
             member.engine.raft_log.step_down(not_primary(), stepped_down())
             engine = await self.snapshots.install(message)
-            engine.writer.refusal = engine.writer.failure or not_primary()
-            old = member.engine
-            member.storage.install(engine)
-            # Some may have come to wait there meanwhile.
-            old.raft_log.step_down(not_primary(), stepped_down())
-            self.local = LocalCollections(self)
+            self._use_engine(engine)
         finally:
             self.installing = False
         self.local.show()
@@ -197,6 +192,29 @@ class ReplicaSet(ReplicationRole):
             self.local.take_config(self.config.document())
         member.topology_has_changed()
         return engine
+
+    def discard_seed_data(self) -> None:
+        """Start emptying the store if it holds only seed data, so that it can join a set."""
+        if not self.change_in_progress and seed_data.is_discardable(self.member.engine):
+            self.change_in_progress = True
+            self.member.spawn(self._discard_seed_data())
+
+    async def _discard_seed_data(self) -> None:
+        self.log.info(7200040, "Discarding the initial data to join a replica set")
+        try:
+            self._use_engine(await seed_data.discard(self.member.engine))
+        finally:
+            self.change_in_progress = False
+
+    def _use_engine(self, engine: Engine) -> None:
+        """Switch to the engine that replaced the member's store."""
+        member = self.member
+        engine.writer.refusal = engine.writer.failure or not_primary()
+        old = member.engine
+        member.storage.install(engine)
+        # Requests may have started to wait on the old engine during the replacement.
+        old.raft_log.step_down(not_primary(), stepped_down())
+        self.local = LocalCollections(self)
 
     def _take_config(self, config: ReplSetConfig) -> None:
         self.config = config

@@ -87,6 +87,7 @@ class Transport:
             return
         driver = replica_set.driver
         if driver is None:
+            replica_set.discard_seed_data()  # the leader repeats its message
             if replica_set.change_in_progress or member.engine.log_end:
                 return  # its data are of no set: they cannot become those of this one
             driver = replica_set.run(message.group)
