@@ -1,4 +1,4 @@
-# The program `psdb` in a small image; compose.yaml runs the roles with it.
+# The PSDB image. compose.yaml uses it for every server role.
 FROM python:3.13-slim-bookworm AS build
 WORKDIR /src
 COPY pyproject.toml requirements.lock README.md LICENSE ./
@@ -14,11 +14,13 @@ FROM python:3.13-slim-bookworm
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index --find-links /wheels psdb-server \
  && useradd --system --uid 10001 --user-group --home-dir /data --no-create-home psdb \
- && mkdir -p /data/db && chown -R psdb:psdb /data
-# The entry point gives a mounted folder to this user and goes on as it.
-VOLUME /data/db
+ && mkdir -p /data/db /data/configdb && chown -R psdb:psdb /data
+# The entry point starts as root, makes psdb the owner of the data directory, and switches to psdb.
+VOLUME /data/db /data/configdb
 EXPOSE 27017 27018 27019
 STOPSIGNAL SIGTERM
-HEALTHCHECK CMD ["psdb", "ping", "127.0.0.1:27017"]
+# /dev/shm is writable even if the root file system is read-only.
+ENV PSDB_HEALTHCHECK_FILE=/dev/shm/psdb-healthcheck.json
+HEALTHCHECK CMD ["python", "-m", "psdb.container.health"]
 ENTRYPOINT ["python", "-m", "psdb.container"]
 CMD ["psdb", "up", "--bind_ip_all", "--dbpath", "/data/db"]

@@ -1,4 +1,4 @@
-# Adds a third shard to the cluster of compose.yaml, also while that is running:
+# Adds a third shard to the cluster of compose.yaml, which may already be running:
 #
 #   docker compose -f compose.yaml -f compose.third-shard.yaml up -d --wait
 

@@ -3,9 +3,9 @@
 #   docker compose up -d --wait
 #   mongosh mongodb://127.0.0.1:27017,127.0.0.1:27027
 #
-# `init` makes the replica sets and adds the shards. It looks first at what is there, so it may run
-# again and again. router2 waits for it to end well, and by that `--wait` knows that it is no service
-# that has to keep running. compose.third-shard.yaml adds a third shard to a running cluster.
+# The `init` service initiates the replica sets and adds the shards. It is idempotent. router2 depends
+# on its successful completion, so that `--wait` does not treat its exit as a failure.
+# compose.third-shard.yaml adds a third shard to a running cluster.
 
 x-psdb: &psdb
   image: psdb:latest

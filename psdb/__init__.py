@@ -1,4 +1,4 @@
-"""Floor 8: the launcher and command line."""
+"""PSDB's top layer: the command line, the server launcher, tools and test support."""
 
 from psdb_base.version import PSDB_VERSION as __version__
 

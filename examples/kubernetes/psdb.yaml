@@ -4,12 +4,13 @@
 #   kubectl wait --for=condition=Available deployment/psdb-router --timeout=5m
 #   kubectl port-forward service/psdb-router 27017
 #
-# Clients inside the cluster use mongodb://psdb-router:27017. The job founds the sets and adds the
-# shards; it looks first at what is there, so it may run again. Build the image with the Dockerfile and
-# put it where your cluster finds it as psdb:latest. Without --auth whoever reaches the routers may do
-# everything: keep them inside, or give all servers a key and --auth.
+# Clients inside the Kubernetes cluster connect to mongodb://psdb-router:27017. The job initiates the
+# replica sets and adds the shards; it is idempotent. Build the image from the Dockerfile and make it
+# available as psdb:latest. This example has no authentication, so any client that reaches a router
+# has full access. Do not expose the routers, or start all servers with --keyFile and --auth.
 #
-# Members are found by name before they are ready, because they make a set before they serve clients.
+# The headless services publish members that are not ready, because members must reach each other
+# to form a replica set before they can become ready.
 
 apiVersion: v1
 kind: Service
@@ -45,7 +46,7 @@ spec:
   selector: {app: psdb, part: router}
   ports: [{port: 27017}]
 ---
-# For the job alone: without shards no router is ready.
+# Used only by the job, because no router is ready until the cluster has a shard.
 apiVersion: v1
 kind: Service
 metadata: {name: psdb-routers, labels: {app: psdb}}

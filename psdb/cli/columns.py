@@ -1,24 +1,20 @@
-"""Tables for the terminal, as `psdb status` and `psdb shell` print them."""
+"""Plain-text tables for the terminal."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-WIDE = 60
+_CELL_WIDTH_MAX = 60
 
 
-def columns(head: Sequence[str], rows: Sequence[Sequence[object]], least: int = 0) -> list[str]:
-    """Return the lines of a table: the first column to the left, figures below each other.
+def columns(head: Sequence[str], rows: Sequence[Sequence[object]], min_width: int = 0) -> list[str]:
+    """Return a table's lines, with the first column left-aligned and the others right-aligned.
 
-    Args:
-        head: The names of the columns.
-        rows: Their values.
-        least: The least width of a column behind the first.
-
+    `min_width` applies to all columns but the first.
     """
     cells = [[_clean(value) for value in row] for row in (head, *rows)]
     first, *others = (max(map(len, column)) for column in zip(*cells, strict=True))
-    widths = [max(width, least) for width in others]
+    widths = [max(width, min_width) for width in others]
     return [
         "  ".join(
             [
@@ -31,6 +27,6 @@ def columns(head: Sequence[str], rows: Sequence[Sequence[object]], least: int = 
 
 
 def _clean(value: object) -> str:
-    """Return a value in one line that cannot steer the terminal."""
-    text = "".join(one if one.isprintable() else "?" for one in str(value))
-    return text if len(text) <= WIDE else f"{text[: WIDE - 1]}…"
+    """Return a value as one truncated line without terminal control characters."""
+    text = "".join(char if char.isprintable() else "?" for char in str(value))
+    return text if len(text) <= _CELL_WIDTH_MAX else f"{text[: _CELL_WIDTH_MAX - 1]}…"

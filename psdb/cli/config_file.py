@@ -1,50 +1,50 @@
-"""`--config FILE`: mongod's and mongos's YAML, as the flags that it stands for.
+"""Translation of a mongod or mongos YAML configuration file (`--config`) into flags.
 
-Each option of the file becomes a flag before those of the command line, which therefore win
-(manual: "Configuration File Options"). An option that PSDB does not honour is refused by name.
+The file's flags are placed before those of the command line, which therefore take precedence. An
+option that PSDB does not implement is rejected by name.
 """
 
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Callable
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any, Final
 
+from psdb.cli.messages import print_error
+from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.cli.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
 from psdb.tools.text_files import open_text
 
-ROLES: Final = ("configsvr", "router", "shardsvr", "up")
-
 
 class ConfigError(Exception):
-    """The file cannot be read, or holds what cannot be honoured; the message says which."""
+    """The configuration file is unreadable or contains an unsupported option."""
 
 
 def _flag(name: str) -> Callable[[Any, str], list[str]]:
-    """Return the rule of an option whose value is the flag's."""
+    """Return a rule that passes the option's value to the flag."""
     return lambda value, _command: [f"{name}={_text(value)}"]
 
 
 def _switch(name: str, on: object) -> Callable[[Any, str], list[str]]:
-    """Return the rule of an option that is a switch, thrown by the value `on`."""
+    """Return a rule that sets the flag if the boolean option equals `on`."""
 
     def rule(value: Any, _command: str) -> list[str]:
         if type(value) is not bool:
-            raise ConfigError("takes true or false")
+            raise ConfigError("must be true or false")
         return [name] if value is on else []
 
     return rule
 
 
 def _only(*allowed: object) -> Callable[[Any, str], list[str]]:
-    """Return the rule of an option of which PSDB has the given values only."""
+    """Return a rule that accepts only the values that describe what PSDB always does."""
 
     def rule(value: Any, _command: str) -> list[str]:
         if value not in allowed:
-            shown = " or ".join(str(one).lower() for one in allowed)
-            raise ConfigError(f"is supported by PSDB as {shown} only")
+            choices = " or ".join(str(choice).lower() for choice in allowed)
+            raise ConfigError(f"must be {choices}; PSDB supports no other value")
         return []
 
     return rule
@@ -52,13 +52,13 @@ def _only(*allowed: object) -> Callable[[Any, str], list[str]]:
 
 def _authorization(value: Any, _command: str) -> list[str]:
     if value not in ("enabled", "disabled"):
-        raise ConfigError("takes enabled or disabled")
+        raise ConfigError("must be enabled or disabled")
     return ["--auth"] if value == "enabled" else []
 
 
 def _verbosity(value: Any, _command: str) -> list[str]:
     if type(value) is not int or not 0 <= value <= 5:
-        raise ConfigError("takes a number from 0 to 5")
+        raise ConfigError("must be a number from 0 to 5")
     return ["-v"] * value
 
 
@@ -67,16 +67,16 @@ def _set_name(value: Any, command: str) -> list[str]:
 
 
 def _mode(value: Any, _command: str) -> list[str]:
-    # YAML takes a bare `off` for false.
+    # YAML parses an unquoted `off` as false.
     levels = {"off": 0, False: 0, "slowOp": 1, "all": 2}
     if type(value) not in (bool, str) or value not in levels:
-        raise ConfigError("takes off, slowOp or all")
+        raise ConfigError("must be off, slowOp or all")
     return [f"--profile={levels[value]}"] if levels[value] else []
 
 
 def _role(value: Any, command: str) -> list[str]:
     if value != command:
-        raise ConfigError(f"is {value}, which psdb {command} is not")
+        raise ConfigError(f"is {value}, which does not match psdb {command}")
     return []
 
 
@@ -84,7 +84,7 @@ def _text(value: Any) -> str:
     if type(value) is bool:
         return "true" if value else "false"
     if type(value) not in (float, int, str):
-        raise ConfigError("takes a plain value")
+        raise ConfigError("must be a string, number or boolean")
     return str(value)
 
 
@@ -125,58 +125,78 @@ OPTIONS: Final[dict[str, Callable[[Any, str], list[str]]]] = (
     | {name: _flag(flag) for name, flag in CONFIG_FLAGS.items()}
     | {name: _switch(flag, True) for name, flag in CONFIG_SWITCHES.items()}
 )
-"""Options of the file by their path, and the flags each stands for."""
+"""Maps the dotted name of an option to the rule that converts it to flags."""
 
-MEANINGLESS: Final = {
-    "processManagement.timeZoneInfo": "PSDB has its own time zones",
-    "storage.directoryPerDB": "PSDB has a file for each collection",
+_WITHOUT_EFFECT: Final = {
+    "processManagement.timeZoneInfo": "PSDB bundles a time zone database",
+    "storage.directoryPerDB": "PSDB always uses one directory per database",
     "storage.engine": "PSDB has one storage engine",
-    "storage.journal.commitIntervalMs": "what is acknowledged is on the disk already",
+    "storage.journal.commitIntervalMs": "PSDB syncs the journal before it acknowledges a write",
     "storage.journal.enabled": "the journal is always on",
-    "storage.syncPeriodSecs": "checkpoints follow the journal's size",
-    "storage.wiredTiger.collectionConfig.blockCompressor": "data files are lines of JSON",
+    "storage.syncPeriodSecs": "PSDB schedules checkpoints itself",
+    "storage.wiredTiger.collectionConfig.blockCompressor": "data files are uncompressed JSON lines",
     "storage.wiredTiger.engineConfig.directoryForIndexes": "indexes are kept in memory",
-    "storage.wiredTiger.engineConfig.journalCompressor": "the journal is lines of JSON",
+    "storage.wiredTiger.engineConfig.journalCompressor": "the journal is uncompressed JSON lines",
     "storage.wiredTiger.indexConfig.prefixCompression": "indexes are kept in memory",
 }
-"""Options of MongoDB's packages that may stay in the file, and why they change nothing."""
+"""Common options that are accepted with a notice, and the reason why each has no effect."""
 
 
 def expanded(argv: list[str]) -> list[str]:
-    """Return a command line with the flags of its configuration file put before its own.
+    """Return the command line with the configuration file's flags inserted before its own.
 
-    Raises:
-        ConfigError: The file cannot be read or holds what PSDB does not know.
-
+    Raises ConfigError if the file is unreadable or contains an unsupported option.
     """
-    if not argv or argv[0] not in ROLES:
-        return argv
     path = _path_in(argv)
-    if path is None:
+    if path is None or argv[0] not in DEFAULT_PORTS:
         return argv
-    return [argv[0], *flags_of(path, argv[0]), *argv[1:]]
+    flags = _flags_of(path, argv[0])
+    if implies_auth(flags) and "--transitionToAuth" not in (*flags, *argv):
+        flags.append("--auth")
+    return [argv[0], *flags, *argv[1:]]
+
+
+def implies_auth(flags: list[str]) -> bool:
+    """Return whether the flags configure authentication between servers.
+
+    MongoDB then requires clients to authenticate too, even with `authorization: disabled`, unless
+    `transitionToAuth` is set.
+    """
+    mode = flag_value(flags, "--clusterAuthMode") or "keyFile"
+    return bool(flag_value(flags, "--keyFile")) or mode.lower() != "keyfile"
+
+
+def flag_value(argv: list[str], *names: str) -> str | None:
+    """Return the value of a flag in an unparsed command line. As in argparse, the last one wins."""
+    result = None
+    for argument, following in zip_longest(argv, argv[1:]):
+        name, equals, value = argument.partition("=")
+        if name in names:
+            result = value if equals else following
+        elif len(name) > 2 and name[:2] in names:
+            result = argument[2:]  # a short flag with its value attached
+    return result
+
+
+def settings_in(argv: list[str]) -> dict[str, Any]:
+    """Return the options in a command line's configuration file by dotted name, unvalidated."""
+    path = _path_in(argv)
+    return {} if path is None else _load(path)
 
 
 def _path_in(argv: list[str]) -> str | None:
-    for at, argument in enumerate(argv):
-        name, equals, value = argument.partition("=")
-        if name in ("--config", "-f"):
-            if equals:
-                return value
-            return argv[at + 1] if at + 1 < len(argv) else None
-    return None
+    return flag_value(argv, "--config", "-f")
 
 
 _PASTED: Final = re.compile(r"^[ \xa0]*(\w+:[ \xa0]*)?", re.MULTILINE)
-"""Where text from a web page has no-break spaces that are meant as plain ones."""
+"""Indentation and key separators, where text pasted from a web page has no-break spaces."""
 
 
-def _plain_spaces(found: re.Match[str]) -> str:
-    return found[0].replace("\xa0", " ")
+def _plain_spaces(match: re.Match[str]) -> str:
+    return match[0].replace("\xa0", " ")
 
 
-def flags_of(path: str, command: str) -> list[str]:
-    """Return the flags that a configuration file stands for."""
+def _load(path: str) -> dict[str, Any]:
     import yaml
 
     try:
@@ -185,37 +205,41 @@ def flags_of(path: str, command: str) -> list[str]:
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
     except yaml.YAMLError as error:
-        raise ConfigError(f"{path} is no valid YAML: {' '.join(str(error).split())}") from None
+        raise ConfigError(f"{path} is not valid YAML: {' '.join(str(error).split())}") from None
     if content is None:
-        return []
+        return {}
     if type(content) is not dict:
-        raise ConfigError(f"{path} holds no options")
+        raise ConfigError(f"{path} must contain a YAML mapping of options")
+    return dict(_flattened(content))
+
+
+def _flags_of(path: str, command: str) -> list[str]:
     flags: list[str] = []
-    for name, value in _flattened(content):
+    for name, value in _load(path).items():
         rule = OPTIONS.get(name)
         parameter = name.removeprefix("setParameter.")
         try:
             if rule is not None:
                 flags += rule(value, command)
-            elif name in MEANINGLESS:
-                sys.stderr.write(f"psdb: {path}: '{name}' has no effect: {MEANINGLESS[name]}\n")
+            elif name in _WITHOUT_EFFECT:
+                print_error(f"{path}: '{name}' has no effect: {_WITHOUT_EFFECT[name]}")
             elif value is None and any(known.startswith(f"{name}.") for known in OPTIONS):
-                continue  # a heading whose options are all commented out
+                continue  # a section whose options are all commented out
             elif parameter != name:
                 flags.append(f"--setParameter={parameter}={_text(value)}")
             else:
-                raise ConfigError("is not known or not supported by PSDB")
+                raise ConfigError("is unknown or not supported by PSDB")
         except ConfigError as error:
             raise ConfigError(f"{path}: the option '{name}' {error}") from None
     return flags
 
 
-def _flattened(content: dict[Any, Any], before: str = "") -> list[tuple[str, Any]]:
-    found: list[tuple[str, Any]] = []
+def _flattened(content: dict[Any, Any], prefix: str = "") -> list[tuple[str, Any]]:
+    settings: list[tuple[str, Any]] = []
     for key, value in content.items():
-        name = f"{before}{key}"
+        name = f"{prefix}{key}"
         if type(value) is dict:
-            found += _flattened(value, f"{name}.")
+            settings += _flattened(value, f"{name}.")
         else:
-            found.append((name, value))
-    return found
+            settings.append((name, value))
+    return settings

@@ -1,29 +1,63 @@
-"""The program `psdb`: it parses the command line and runs a server on an event loop."""
+"""The `psdb` entry point: parses the command line and runs a server or a tool.
+
+Each subcommand imports its modules on demand, to keep startup fast.
+"""
 
 from __future__ import annotations
 
+import argparse
 import sys
 from pathlib import Path
 
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
+
 
 def main(argv: list[str] | None = None) -> int:
-    """Run `psdb`; return the exit code (0, 2 options, 48 cannot listen, 100 failed)."""
+    """Run `psdb` and return its exit code."""
     if sys.flags.optimize:
         sys.stderr.write("psdb relies on its assertions; do not run it with python -O\n")
-        return 2
+        return EXIT_BAD_OPTIONS
     if sys.platform == "win32":
         sys.stderr.write("psdb runs on Linux and macOS; Windows is not supported yet\n")
-        return 2
-    from psdb.cli import options as command_line
+        return EXIT_BAD_OPTIONS
+    from psdb.cli.options import parse
+    from psdb.cli.server_options import DEFAULT_PORTS
     from psdb.cli.tls_options import hide_passwords
-    from psdb.launch import first_user
-    from psdb.tools.connecting import connect_as
+    from psdb.tools.connecting import set_client_options
 
     arguments = sys.argv[1:] if argv is None else argv
     hide_passwords(arguments)
-    options = command_line.parse(arguments)
-    if options.command not in command_line.DEFAULT_PORTS:
-        connect_as(options)
+    options = parse(arguments)
+    if options.command in DEFAULT_PORTS:
+        return _run_server(options, arguments)
+    set_client_options(options)
+    if options.command in ("backup", "export", "import", "restore", "sync"):
+        return _run_data_tool(options)
+    return _run_admin_tool(options)
+
+
+def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
+    from psdb.cli.options import as_document, shape_of
+    from psdb.launch import first_user
+
+    if options.command == "up":
+        if options.auth and options.first_user is None:
+            options.first_user = first_user.prompt(Path(options.dbpath))
+        shape = shape_of(options)
+        if not shape.is_one_process:
+            from psdb.launch.supervisor import supervise
+
+            return supervise(options, shape, main)
+    from psdb_world import collector
+
+    # Imported code is never garbage, and scanning it would take a seventh of the startup time.
+    with collector.paused():
+        from psdb.launch.serve import serve
+
+    return serve(options, as_document(options, arguments))
+
+
+def _run_admin_tool(options: argparse.Namespace) -> int:
     if options.command == "ping":
         from psdb.tools.ping import ping
 
@@ -40,36 +74,35 @@ def main(argv: list[str] | None = None) -> int:
         from psdb.dashboard.command import run as run_dashboard
 
         return run_dashboard(options)
-    if options.command in ("backup", "export", "import", "restore"):
-        from psdb.cli.tool_options import run
-
-        return run(options)
     if options.command == "initiate":
         from psdb.tools.initiate import initiate
 
         return initiate(options.configdb, options.shards, options.router, options.timeout)
-    if options.command == "sync":
-        from psdb.sync.command import run as run_sync
+    from psdb.testserver.command import run as run_test_server
 
-        return run_sync(options)
-    if options.command == "testserver":
-        from psdb.testserver.command import run as run_test_server
+    return run_test_server(options, main)
 
-        return run_test_server(options, main)
-    if options.command == "up":
-        if options.auth and options.first_user is None:
-            options.first_user = first_user.asked(Path(options.dbpath))
-        shape = command_line.shape_of(options)
-        if not shape.is_one_process:
-            from psdb.launch.supervisor import supervise
 
-            return supervise(options, shape, main)
-    from psdb_world import collector
+def _run_data_tool(options: argparse.Namespace) -> int:
+    if options.command == "backup":
+        from psdb.tools.backup import backup
 
-    with collector.paused():  # code stays: looking through it takes a seventh of the start
-        from psdb.launch.serve import serve
+        return backup(options.directory, options.uri, options.dbpath)
+    if options.command == "restore":
+        from psdb.tools.backup import restore
 
-    return serve(options, command_line.as_document(options, arguments))
+        return restore(options.directory, options.dbpath)
+    if options.command == "export":
+        from psdb.tools.exporting import export
+
+        return export(options)
+    if options.command == "import":
+        from psdb.tools.importing import import_
+
+        return import_(options)
+    from psdb.sync.command import run as run_sync
+
+    return run_sync(options)
 
 
 if __name__ == "__main__":

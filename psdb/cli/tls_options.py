@@ -1,85 +1,104 @@
-"""Flags of TLS and of logins: those of servers, and those of the tools that connect to one."""
+"""TLS and credential flags of servers and tools, and redaction of passwords in command lines."""
 
 from __future__ import annotations
 
 import argparse
 import re
 from typing import Any, Final
+from urllib.parse import unquote
 
 from psdb_base.values import Document
 from psdb_world.tls import MEMBERSHIP, MODES, PROTOCOLS, TlsOptions
 
-HIDDEN: Final = "<password>"
-"""Stands for a password where a command line is shown."""
-_FILES: Final = {
-    "tlsCertificateKeyFile": ("certificateKeyFile", "this server's certificate, with its key"),
-    "tlsCertificateKeyFilePassword": ("certificateKeyFilePassword", "the password of that key"),
-    "tlsCAFile": ("CAFile", "certificates of who vouches for clients and other servers"),
-    "tlsClusterCAFile": ("clusterCAFile", "the same for clients only"),
-    "tlsClusterFile": ("clusterFile", "certificate and key to show to other servers"),
-    "tlsClusterPassword": ("clusterPassword", "the password of that key"),
-    "tlsCRLFile": ("CRLFile", "certificates that are good no longer"),
-    "tlsDisabledProtocols": ("disabledProtocols", "versions not to speak, by comma"),
+REDACTED: Final = "<password>"
+_VALUE_FLAGS: Final = {
+    "tlsCertificateKeyFile": ("certificateKeyFile", "server certificate and private key (PEM)"),
+    "tlsCertificateKeyFilePassword": (
+        "certificateKeyFilePassword",
+        "password of the private key in --tlsCertificateKeyFile",
+    ),
+    "tlsCAFile": ("CAFile", "CA certificates for validating clients and other servers (PEM)"),
+    "tlsClusterCAFile": (
+        "clusterCAFile",
+        "CA certificates for validating incoming connections (default: --tlsCAFile)",
+    ),
+    "tlsClusterFile": (
+        "clusterFile",
+        "certificate and key for connections to other servers (default: --tlsCertificateKeyFile)",
+    ),
+    "tlsClusterPassword": ("clusterPassword", "password of the private key in --tlsClusterFile"),
+    "tlsCRLFile": ("CRLFile", "certificate revocation list (PEM)"),
+    "tlsDisabledProtocols": (
+        "disabledProtocols",
+        "comma-separated TLS versions to disable: TLS1_2, TLS1_3",
+    ),
 }
-"""Flags with a value, their names in a configuration file below `net.tls`, and what they are."""
+"""Maps a flag to its name under `net.tls` in a configuration file and its help text."""
 _SWITCHES: Final = {
     "tlsAllowConnectionsWithoutCertificates": (
         "allowConnectionsWithoutCertificates",
-        "clients need no certificate",
+        "accept clients that present no certificate",
     ),
-    "tlsAllowInvalidCertificates": ("allowInvalidCertificates", "look at nobody's certificate"),
+    "tlsAllowInvalidCertificates": (
+        "allowInvalidCertificates",
+        "skip certificate validation (insecure)",
+    ),
     "tlsAllowInvalidHostnames": (
         "allowInvalidHostnames",
-        "other servers may have certificates of another name",
+        "skip host name validation when connecting to other servers (insecure)",
     ),
 }
 PASSWORDS: Final = ("tlsCertificateKeyFilePassword", "tlsClusterPassword")
-_IN_STRING: Final = re.compile(r"(mongodb(?:\+srv)?://[^/@:]*:)[^/@]*@")
-_SECRET: Final = frozenset({"-p", "--password", *(f"--{flag}" for flag in PASSWORDS)})
-CONFIG_FLAGS: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _FILES.items()}
+_PASSWORD_FLAGS: Final = frozenset({"-p", "--password", *(f"--{flag}" for flag in PASSWORDS)})
+_USER_INFO: Final = re.compile(r"((?:^|://)[^/:]*:)(?!//).*@", re.DOTALL)
+"""`user:password@`. The tools also accept it without a scheme and with an unescaped `@`."""
+_URI_OPTION: Final = re.compile(r"(?<=[?&;])([^?&;=]+)=[^&]*")
+_SECRET_OPTION: Final = re.compile(r"password|authMechanismProperties", re.IGNORECASE)
+CONFIG_FLAGS: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _VALUE_FLAGS.items()}
 CONFIG_SWITCHES: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _SWITCHES.items()}
 
 
 def add_server_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags of a server's certificates."""
-    parser.add_argument(
-        "--tlsMode", metavar="MODE", help=f"encrypt connections: {', '.join(MODES)} (disabled)"
+    group = parser.add_argument_group("TLS")
+    group.add_argument(
+        "--tlsMode", metavar="MODE", help=f"one of {', '.join(MODES)} (default: disabled)"
     )
-    for flag, (_, text) in _FILES.items():
-        metavar = "FILE" if flag.endswith("File") else "TEXT"
-        parser.add_argument(f"--{flag}", metavar=metavar, help=text)
+    for flag, (_, text) in _VALUE_FLAGS.items():
+        group.add_argument(f"--{flag}", metavar=_metavar(flag), help=text)
     for flag, (_, text) in _SWITCHES.items():
-        parser.add_argument(f"--{flag}", action="store_true", help=text)
-    parser.add_argument(
+        group.add_argument(f"--{flag}", action="store_true", help=text)
+    group.add_argument(
         "--clusterAuthMode",
         metavar="MODE",
-        help=f"how servers know each other: {', '.join(MEMBERSHIP)} (keyFile)",
+        help=f"how servers authenticate to each other: {', '.join(MEMBERSHIP)} (default: keyFile)",
     )
+
+
+def _metavar(flag: str) -> str:
+    return "FILE" if flag.endswith("File") else "TEXT"
 
 
 def tls_options(options: argparse.Namespace) -> TlsOptions | None:
-    """Return what a command line says of TLS, None where nothing is encrypted.
+    """Return a server's TLS settings, or None if TLS is disabled.
 
-    Raises:
-        ValueError: It does not fit together.
-
+    Raises ValueError if the flags are inconsistent.
     """
     mode = options.tlsMode or "disabled"
     if mode not in MODES:
         raise ValueError(f"unsupported value for tlsMode {mode}")
     membership = _membership(options, mode)
     if mode == "disabled":
-        if any(getattr(options, flag) for flag in (*_FILES, *_SWITCHES)):
+        if any(getattr(options, flag) for flag in (*_VALUE_FLAGS, *_SWITCHES)):
             raise ValueError(
                 "need to enable TLS via the sslMode/tlsMode flag when using TLS configuration "
                 "parameters"
             )
         return None
-    trusting = (options.parameters or {}).get("tlsUseSystemCA") == "true"
-    if not options.tlsCAFile and not trusting:
+    uses_system_ca = (options.parameters or {}).get("tlsUseSystemCA") == "true"
+    if not options.tlsCAFile and not uses_system_ca:
         raise ValueError(
             "The use of TLS without specifying a chain of trust is no longer supported: "
-            "--tlsMode needs --tlsCAFile"
+            "--tlsMode requires --tlsCAFile"
         )
     if not options.tlsCertificateKeyFile:
         raise ValueError("need tlsCertificateKeyFile when TLS is enabled")
@@ -95,14 +114,14 @@ def tls_options(options: argparse.Namespace) -> TlsOptions | None:
         without_certificates=options.tlsAllowConnectionsWithoutCertificates,
         invalid_certificates=options.tlsAllowInvalidCertificates,
         invalid_hostnames=options.tlsAllowInvalidHostnames,
-        disabled_protocols=_disabled(options.tlsDisabledProtocols),
+        disabled_protocols=_disabled_protocols(options.tlsDisabledProtocols),
         membership=membership,
     )
 
 
 def _membership(options: argparse.Namespace, mode: str) -> str:
-    found = options.clusterAuthMode or "keyFile"
-    membership = next((one for one in MEMBERSHIP if one.lower() == found.lower()), None)
+    requested = (options.clusterAuthMode or "keyFile").lower()
+    membership = next((name for name in MEMBERSHIP if name.lower() == requested), None)
     if membership is None:
         raise ValueError(
             "security.clusterAuthMode expects one of 'keyFile', 'sendKeyFile', 'sendX509', or "
@@ -116,7 +135,7 @@ def _membership(options: argparse.Namespace, mode: str) -> str:
     return membership
 
 
-def _disabled(text: str | None) -> tuple[str, ...]:
+def _disabled_protocols(text: str | None) -> tuple[str, ...]:
     names = () if text in (None, "none") else tuple(name.strip() for name in str(text).split(","))
     for name in names:
         if name not in PROTOCOLS:
@@ -125,95 +144,105 @@ def _disabled(text: str | None) -> tuple[str, ...]:
 
 
 def arguments_of(options: argparse.Namespace) -> list[str]:
-    """Return the flags again, for another process."""
-    found: list[str] = []
-    for flag in ("tlsMode", "clusterAuthMode", *_FILES):
+    """Return the TLS flags to pass to a child process."""
+    arguments: list[str] = []
+    for flag in ("tlsMode", "clusterAuthMode", *_VALUE_FLAGS):
         value = getattr(options, flag)
         if value is not None:
-            found.append(f"--{flag}={value}")
-    return found + [f"--{flag}" for flag in _SWITCHES if getattr(options, flag)]
+            arguments.append(f"--{flag}={value}")
+    return arguments + [f"--{flag}" for flag in _SWITCHES if getattr(options, flag)]
 
 
 def as_document(options: argparse.Namespace) -> Document:
     """Return `net.tls` as `getCmdLineOpts` shows it."""
     document: Document = {} if options.tlsMode is None else {"mode": options.tlsMode}
-    for flag, (path, _) in (*_FILES.items(), *_SWITCHES.items()):
+    for flag, (path, _) in (*_VALUE_FLAGS.items(), *_SWITCHES.items()):
         value = getattr(options, flag)
         if value:
-            document[path] = HIDDEN if flag in PASSWORDS else value
+            document[path] = REDACTED if flag in PASSWORDS else value
     return document
 
 
 def without_passwords(argv: list[str]) -> list[str]:
-    """Return a command line that may be shown."""
-    shown: list[str] = []
-    hidden = False
-    for argument in argv:
-        name, equals, _ = argument.partition("=")
-        secret = name in _SECRET
-        argument = _IN_STRING.sub(rf"\1{HIDDEN}@", argument)
-        shown.append(HIDDEN if hidden else f"{name}={HIDDEN}" if secret and equals else argument)
-        hidden = secret and not equals
-    return shown
+    """Return a command line with every password redacted."""
+    return [
+        REDACTED if previous in _PASSWORD_FLAGS else _redact(argument)
+        for previous, argument in zip(["", *argv], argv, strict=False)
+    ]
+
+
+def _redact(argument: str) -> str:
+    name, equals, _ = argument.partition("=")
+    if equals and name in _PASSWORD_FLAGS:
+        return f"{name}={REDACTED}"
+    if argument.startswith("-p") and argument != "-p":
+        return f"-p{REDACTED}"
+    # Options come first: an `@` in their values would be taken for the end of the user info.
+    return _USER_INFO.sub(rf"\1{REDACTED}@", _URI_OPTION.sub(_redact_option, argument))
+
+
+def _redact_option(option: re.Match[str]) -> str:
+    return f"{option[1]}={REDACTED}" if _SECRET_OPTION.search(unquote(option[1])) else option[0]
 
 
 def hide_passwords(argv: list[str]) -> None:
-    """Keep a password in this process's arguments from who lists the machine's processes."""
-    shown = without_passwords(argv)
-    if shown != argv:
+    """Rewrite the process title if it contains a password, which `ps` would show to every user."""
+    redacted = without_passwords(argv)
+    if redacted != argv:
         from setproctitle import setproctitle
 
-        setproctitle(" ".join(["psdb", *shown]))
+        setproctitle(" ".join(["psdb", *redacted]))
 
 
 # -- tools -----------------------------------------------------------------------------------------
 
 _TOOL_FILES: Final = {
-    "tlsCAFile": "certificates of who vouches for the server",
-    "tlsCertificateKeyFile": "certificate and key to show to it",
-    "tlsCertificateKeyFilePassword": "the password of that key",
+    "tlsCAFile": "CA certificates for validating the server (PEM)",
+    "tlsCertificateKeyFile": "client certificate and private key (PEM)",
+    "tlsCertificateKeyFilePassword": "password of the client's private key",
 }
 _TOOL_SWITCHES: Final = {
-    "tls": "encrypt the connection",
-    "tlsAllowInvalidCertificates": "do not look at the server's certificate",
-    "tlsAllowInvalidHostnames": "the certificate may be of another name",
+    "tls": "connect with TLS",
+    "tlsAllowInvalidCertificates": "skip certificate validation (insecure)",
+    "tlsAllowInvalidHostnames": "skip host name validation (insecure)",
 }
 _LOGIN: Final = {
-    "username": ("-u", "the user"),
-    "password": ("-p", "the password; asked for where it is missing"),
-    "authenticationDatabase": (None, "the database that knows the user (admin)"),
-    "authenticationMechanism": (None, "how to log in, for example MONGODB-X509"),
+    "username": ("-u", "user name"),
+    "password": ("-p", "password (default: prompt)"),
+    "authenticationDatabase": (None, "database in which the user is defined (default: admin)"),
+    "authenticationMechanism": (None, "authentication mechanism, such as MONGODB-X509"),
 }
-_AS_ARGUMENT: Final = {
+_DRIVER_NAMES: Final = {
     "authenticationDatabase": "authSource",
     "authenticationMechanism": "authMechanism",
 }
 
 
 def add_tool_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags by which a tool connects and logs in."""
+    """Add a tool's authentication and TLS flags."""
+    group = parser.add_argument_group("authentication and TLS")
     for flag, (short, text) in _LOGIN.items():
         names = [f"--{flag}"] if short is None else [short, f"--{flag}"]
-        parser.add_argument(*names, metavar="TEXT", help=text)
+        group.add_argument(*names, metavar="TEXT", help=text)
     for flag, text in _TOOL_FILES.items():
-        parser.add_argument(f"--{flag}", metavar="FILE", help=text)
+        group.add_argument(f"--{flag}", metavar=_metavar(flag), help=text)
     for flag, text in _TOOL_SWITCHES.items():
-        parser.add_argument(f"--{flag}", action="store_true", help=text)
+        group.add_argument(f"--{flag}", action="store_true", help=text)
 
 
 def client_arguments(options: argparse.Namespace) -> dict[str, Any]:
-    """Return what a driver's client is given beside the address; asks for a missing password."""
-    found: dict[str, Any] = {}
+    """Return the `MongoClient` arguments for a tool's flags, prompting for a missing password."""
+    arguments: dict[str, Any] = {}
     for flag in (*_LOGIN, *_TOOL_FILES, *_TOOL_SWITCHES):
         value = getattr(options, flag, None)
         if value:
-            found[_AS_ARGUMENT.get(flag, flag)] = value
-    if any(name.startswith("tls") for name in found):
-        found["tls"] = True
-    if "username" in found:
-        found.setdefault("authSource", "admin")  # else the string's database would be asked
-    if "username" in found and "password" not in found and "authMechanism" not in found:
+            arguments[_DRIVER_NAMES.get(flag, flag)] = value
+    if any(name.startswith("tls") for name in arguments):
+        arguments["tls"] = True
+    if "username" in arguments:
+        arguments.setdefault("authSource", "admin")  # not the connection string's database
+    if "username" in arguments and "password" not in arguments and "authMechanism" not in arguments:
         import getpass
 
-        found["password"] = getpass.getpass(f"Password of {found['username']}: ")
-    return found
+        arguments["password"] = getpass.getpass(f"Password for {arguments['username']}: ")
+    return arguments

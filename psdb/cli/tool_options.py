@@ -1,189 +1,404 @@
-"""The command line of the tools: backup and restore, export and import."""
+"""Flags of the subcommands that are not servers: administration, data transfer and testing."""
 
 from __future__ import annotations
 
 import argparse
-import codecs
 from typing import Any, Final
 
+from psdb.cli import argument_types as types
+from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 
 
 def add_tools(commands: Any) -> None:
-    """Add the parsers of `psdb backup`, `restore`, `export` and `import`."""
-    backup = commands.add_parser(
-        "backup", allow_abbrev=False, help="copy a running or stopped server's data"
-    )
-    backup.add_argument("folder", metavar="DIR", help="where the backup goes; empty or not there")
-    source = backup.add_mutually_exclusive_group()
-    source.add_argument("--uri", default=DEFAULT_URI, help="a running server (%(default)s)")
-    source.add_argument("--dbpath", metavar="DIR", help="the dbpath of a server that is stopped")
-    add_tool_flags(backup)
-
-    restore = commands.add_parser("restore", allow_abbrev=False, help="make a dbpath of a backup")
-    restore.add_argument("folder", metavar="DIR", help="a backup")
-    restore.add_argument(
-        "--dbpath", metavar="DIR", required=True, help="where the data go; empty or not there"
-    )
+    """Add the tool subcommands to the result of `add_subparsers`."""
+    _add_initiate(commands)
+    _add_test_server(commands)
+    _add_ping(commands)
+    _add_status(commands)
+    _add_seeds(_add_tool(commands, "shell", "query and modify data interactively"), "the server")
+    _add_dashboard(commands)
+    _add_backup_and_restore(commands)
     _add_export(commands)
     _add_import(commands)
     _add_sync(commands)
 
 
-def _encoding(name: str) -> str:
-    try:
-        return codecs.lookup(name).name
-    except LookupError:
-        raise argparse.ArgumentTypeError(f"unknown encoding '{name}'") from None
+def _add_tool(commands: Any, name: str, summary: str) -> argparse.ArgumentParser:
+    parser: argparse.ArgumentParser = commands.add_parser(
+        name, allow_abbrev=False, help=summary, description=summary
+    )
+    return parser
 
 
-def _where(parser: argparse.ArgumentParser, *, must_name: bool) -> None:
-    parser.add_argument("--uri", default=DEFAULT_URI, help="the server (%(default)s)")
-    parser.add_argument("-d", "--db", metavar="NAME", help="the database; else the URI's")
+def _add_seeds(parser: argparse.ArgumentParser, target: str) -> None:
+    parser.add_argument(
+        "addresses",
+        nargs="?",
+        default="127.0.0.1:27017",
+        type=types.seed_list,
+        metavar="HOST:PORT[,…]|URI",
+        help=f"address of {target}; multiple addresses are tried in order (default: %(default)s)",
+    )
+    add_tool_flags(parser)
+
+
+def _add_initiate(commands: Any) -> None:
+    parser = _add_tool(
+        commands, "initiate", "initiate replica sets on running servers and add them as shards"
+    )
+    parser.add_argument(
+        "--configdb",
+        type=types.set_address,
+        metavar="SET/HOST:PORT,…",
+        help="name and members of the config server replica set",
+    )
+    parser.add_argument(
+        "--shard",
+        type=types.set_address,
+        action="append",
+        default=[],
+        dest="shards",
+        metavar="SET/HOST:PORT,…",
+        help="name and members of a shard's replica set; may be repeated",
+    )
+    parser.add_argument(
+        "--router",
+        type=types.address,
+        metavar="HOST:PORT",
+        help="router on which to run addShard; without it, the sets are only initiated",
+    )
+    parser.add_argument(
+        "--timeout",
+        type=float,
+        default=120.0,
+        metavar="SECONDS",
+        help="time limit for the whole setup (default: %(default)g)",
+    )
+    add_tool_flags(parser)
+
+
+def _add_test_server(commands: Any) -> None:
+    parser = _add_tool(
+        commands, "testserver", "start temporary servers for a test run in any language"
+    )
+    parser.usage = "psdb testserver [OPTIONS] [-- COMMAND …]"
+    topology = parser.add_mutually_exclusive_group()
+    topology.add_argument(
+        "--members",
+        type=int,
+        default=1,
+        metavar="N",
+        help="start a replica set with N members (default: %(default)s)",
+    )
+    topology.add_argument("--standalone", action="store_true", help="start a standalone server")
+    topology.add_argument(
+        "--shards", type=int, default=0, metavar="N", help="start a sharded cluster with N shards"
+    )
+    for name, text in (
+        ("replicas", "members in each shard"),
+        ("routers", "routers"),
+        ("configsvrs", "config servers"),
+    ):
+        parser.add_argument(
+            f"--{name}",
+            type=int,
+            default=1,
+            metavar="N",
+            help=f"with --shards, the number of {text} (default: %(default)s)",
+        )
+    parser.add_argument(
+        "--port",
+        type=types.port,
+        default=0,
+        metavar="PORT",
+        help="port of the first server in the connection string (default: a free port)",
+    )
+    parser.add_argument(
+        "--durability",
+        choices=("disk", "none"),
+        default="disk",
+        help="'none' skips fsync, which speeds up writes (default: %(default)s)",
+    )
+    add_set_parameter(parser)
+    parser.add_argument("--print-uri", action="store_true", help="print only the connection string")
+    parser.add_argument(
+        "program",
+        nargs="*",
+        metavar="COMMAND",
+        help="command to run with MONGODB_URI set; when it exits, the servers stop and their data "
+        "is deleted",
+    )
+
+
+def _add_ping(commands: Any) -> None:
+    parser = _add_tool(commands, "ping", "check that a server responds (exit code 0 or 1)")
+    _add_seeds(parser, "the server")
+    parser.add_argument(
+        "--timeout",
+        type=float,
+        default=5.0,
+        metavar="SECONDS",
+        help="time to wait for a response (default: %(default)g)",
+    )
+    parser.add_argument(
+        "--ready",
+        action="store_true",
+        help="also require that a member is primary or secondary, or that a router has a shard",
+    )
+
+
+def _add_status(commands: Any) -> None:
+    parser = _add_tool(
+        commands, "status", "show a cluster's members, replication lag and chunk distribution"
+    )
+    _add_seeds(parser, "a router or replica set member")
+    parser.add_argument("--json", action="store_true", help="print one line of JSON")
+    parser.add_argument(
+        "--watch",
+        type=float,
+        nargs="?",
+        const=2.0,
+        metavar="SECONDS",
+        help="refresh at this interval until interrupted (default: %(const)g)",
+    )
+
+
+def _add_dashboard(commands: Any) -> None:
+    parser = _add_tool(commands, "dashboard", "serve a web dashboard for a running cluster")
+    _add_seeds(parser, "a router or replica set member")
+    parser.add_argument(
+        "--port",
+        type=types.port,
+        metavar="PORT",
+        help="HTTP port (default: 8081, or the next free port)",
+    )
+    parser.add_argument(
+        "--bind_ip",
+        default="127.0.0.1",
+        metavar="ADDRESS",
+        help="address to listen on (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--allowHost",
+        action="append",
+        default=[],
+        metavar="[https://]HOST[:PORT]",
+        help="additional host name under which browsers may open the dashboard; behind a TLS "
+        "proxy, give the proxy's https:// URL; may be repeated",
+    )
+    parser.add_argument(
+        "--allowWrites",
+        action="store_true",
+        help="allow writes from the dashboard when authentication is disabled",
+    )
+    parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
+
+
+def _add_backup_and_restore(commands: Any) -> None:
+    backup = _add_tool(commands, "backup", "back up a running server or a stopped server's files")
+    backup.add_argument(
+        "directory", metavar="DIR", help="directory for the backup; must be empty or not exist"
+    )
+    source = backup.add_mutually_exclusive_group()
+    source.add_argument(
+        "--uri",
+        default=DEFAULT_URI,
+        help="connection string of a running server (default: %(default)s)",
+    )
+    source.add_argument("--dbpath", metavar="DIR", help="data directory of a stopped server")
+    add_tool_flags(backup)
+
+    restore = _add_tool(commands, "restore", "restore a backup into a new data directory")
+    restore.add_argument("directory", metavar="DIR", help="directory written by psdb backup")
+    restore.add_argument(
+        "--dbpath",
+        metavar="DIR",
+        required=True,
+        help="data directory to create; must be empty or not exist",
+    )
+
+
+def _add_collection(parser: argparse.ArgumentParser, *, required: bool) -> None:
+    parser.add_argument(
+        "--uri", default=DEFAULT_URI, help="connection string (default: %(default)s)"
+    )
+    parser.add_argument(
+        "-d", "--db", metavar="NAME", help="database (default: the one in the connection string)"
+    )
     parser.add_argument(
         "-c",
         "--collection",
         metavar="NAME",
-        required=must_name,
-        help=None if must_name else "the collection; else the file's name",
+        required=required,
+        help="collection" if required else "collection (default: the file's base name)",
     )
-    parser.add_argument("-f", "--fields", metavar="NAMES", help="fields, by comma")
-    parser.add_argument("--quiet", action="store_true", help="say nothing but errors")
+    parser.add_argument("-f", "--fields", metavar="NAMES", help="comma-separated field names")
+    parser.add_argument("--quiet", action="store_true", help="print only errors")
     add_tool_flags(parser)
 
 
 def _add_export(commands: Any) -> None:
-    export = commands.add_parser(
-        "export", allow_abbrev=False, help="write a collection as mongoexport's JSON or CSV"
+    parser = _add_tool(commands, "export", "export a collection as JSON or CSV (like mongoexport)")
+    _add_collection(parser, required=True)
+    parser.add_argument(
+        "-q", "--query", metavar="JSON", help="export only documents that match this filter"
     )
-    _where(export, must_name=True)
-    export.add_argument("-q", "--query", metavar="JSON", help="which documents")
-    export.add_argument("--queryFile", metavar="FILE", help="the same, from a file")
-    export.add_argument("--sort", metavar="JSON", help="in which order")
-    export.add_argument("--skip", type=int, default=0, metavar="N")
-    export.add_argument("--limit", type=int, default=0, metavar="N")
-    export.add_argument("--type", choices=("csv", "json"), default="json")
-    export.add_argument("--jsonFormat", choices=("canonical", "relaxed"), default="relaxed")
-    export.add_argument("--jsonArray", action="store_true", help="one array, not a line each")
-    export.add_argument("--pretty", action="store_true", help="indented, for people")
-    export.add_argument("--noHeaderLine", action="store_true", help="CSV without names")
-    export.add_argument("-o", "--out", metavar="FILE", help="a file; else stdout")
+    parser.add_argument("--queryFile", metavar="FILE", help="read the --query filter from FILE")
+    parser.add_argument("--sort", metavar="JSON", help="sort order, such as '{\"age\": -1}'")
+    parser.add_argument(
+        "--skip", type=int, default=0, metavar="N", help="skip the first N documents"
+    )
+    parser.add_argument(
+        "--limit", type=int, default=0, metavar="N", help="export at most N documents"
+    )
+    parser.add_argument(
+        "--type",
+        choices=("csv", "json"),
+        default="json",
+        help="output format (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--jsonFormat",
+        choices=("canonical", "relaxed"),
+        default="relaxed",
+        help="Extended JSON mode (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--jsonArray",
+        action="store_true",
+        help="write one JSON array instead of one document per line",
+    )
+    parser.add_argument("--pretty", action="store_true", help="indent the JSON output")
+    parser.add_argument("--noHeaderLine", action="store_true", help="omit the CSV header line")
+    parser.add_argument("-o", "--out", metavar="FILE", help="output file (default: stdout)")
 
 
 def _add_import(commands: Any) -> None:
-    into = commands.add_parser(
-        "import", allow_abbrev=False, help="read mongoexport's JSON, or CSV, into a collection"
+    parser = _add_tool(
+        commands, "import", "import JSON, CSV or TSV into a collection (like mongoimport)"
     )
-    _where(into, must_name=False)
-    into.add_argument("file", nargs="?", metavar="FILE", help="what to read; else stdin")
-    into.add_argument("--file", dest="file_option", metavar="FILE", help="the same")
-    into.add_argument(
+    _add_collection(parser, required=False)
+    parser.add_argument("file", nargs="?", metavar="FILE", help="input file (default: stdin)")
+    parser.add_argument("--file", dest="file_option", metavar="FILE", help="same as FILE")
+    parser.add_argument(
         "--type",
         choices=("csv", "json", "tsv"),
-        help="else the file's name tells it; of what is neither, json",
+        help="input format (default: from the file extension, otherwise json)",
     )
-    into.add_argument("--jsonArray", action="store_true", help="the file is one array")
-    into.add_argument(
-        "--headerline",
-        action="store_true",
-        help="the first line names the fields, "
-        "as it does in a file named .csv or .tsv without --type and --fields",
-    )
-    into.add_argument(
-        "--columnsHaveTypes",
-        action="store_true",
-        help="columns are named as zip.string() or day.date(2006-01-02)",
-    )
-    into.add_argument(
-        "--parseGrace",
-        choices=("autoCast", "skipField", "skipRow", "stop"),
-        default="stop",
-        help="for a cell that is not of its type (%(default)s)",
-    )
-    into.add_argument("--ignoreBlanks", action="store_true", help="leave out empty values of CSV")
-    into.add_argument(
-        "--delimiter", metavar="CHARACTER", help="what parts the cells; else the file shows it"
-    )
-    into.add_argument(
-        "--decimal",
-        choices=(".", ","),
-        help="how fractions are written; else as the file's separator suggests",
-    )
-    into.add_argument(
+    parser.add_argument("--jsonArray", action="store_true", help="the input is one JSON array")
+    parser.add_argument(
         "--encoding",
         metavar="NAME",
-        type=_encoding,
-        help="of a file that is neither UTF-8 nor UTF-16, for example cp1252",
+        type=types.encoding,
+        help="text encoding, such as cp1252 (default: detect UTF-8 or UTF-16)",
     )
-    into.add_argument("--drop", action="store_true", help="drop the collection first")
-    into.add_argument("--mode", choices=("delete", "insert", "merge", "upsert"), default="insert")
-    into.add_argument(
+    parser.add_argument("--drop", action="store_true", help="drop the collection before importing")
+    parser.add_argument(
+        "--mode",
+        choices=("delete", "insert", "merge", "upsert"),
+        default="insert",
+        help="insert each document, or delete, merge into or replace the existing document that "
+        "matches it (default: %(default)s)",
+    )
+    parser.add_argument(
         "--upsertFields",
         metavar="NAMES",
         default="_id",
-        help="by which documents are found again (%(default)s)",
+        help="comma-separated fields used to match existing documents (default: %(default)s)",
     )
-    into.add_argument("--stopOnError", action="store_true")
-    into.add_argument(
+    parser.add_argument("--stopOnError", action="store_true", help="stop at the first error")
+    parser.add_argument(
         "--maintainInsertionOrder",
         action="store_true",
-        help="in the order of the file, to the first error",
+        help="write documents in input order and stop at the first error",
+    )
+    _add_table_import(parser)
+
+
+def _add_table_import(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("CSV and TSV")
+    group.add_argument(
+        "--headerline",
+        action="store_true",
+        help="take field names from the first line (the default for a .csv or .tsv file unless "
+        "--type or --fields is given)",
+    )
+    group.add_argument(
+        "--columnsHaveTypes",
+        action="store_true",
+        help="field names include a type, such as zip.string() or day.date(2006-01-02)",
+    )
+    group.add_argument(
+        "--parseGrace",
+        choices=("autoCast", "skipField", "skipRow", "stop"),
+        default="stop",
+        help="action when a value does not match its column's type (default: %(default)s)",
+    )
+    group.add_argument("--ignoreBlanks", action="store_true", help="omit fields with empty values")
+    group.add_argument(
+        "--delimiter", metavar="CHARACTER", help="column delimiter (default: detected)"
+    )
+    group.add_argument(
+        "--decimal",
+        choices=(".", ","),
+        help="decimal separator (default: inferred from the column delimiter)",
     )
 
 
 def _add_sync(commands: Any) -> None:
-    sync = commands.add_parser(
-        "sync", allow_abbrev=False, help="copy a live deployment to another, and switch over"
+    parser = _add_tool(
+        commands, "sync", "migrate a live deployment to another one (like mongosync)"
     )
-    sync.add_argument(
+    parser.add_argument(
         "action",
         nargs="?",
-        help="of a sync that was begun",
         choices=("commit", "pause", "resume", "reverse", "status", "verify"),
+        help="action on an existing sync: commit (finish the cutover), pause, resume, reverse "
+        "(sync from the target back to the source), status, or verify (compare both sides)",
     )
-    sync.add_argument("--from", dest="source", metavar="URI", help="begin a sync: what is copied")
-    sync.add_argument("--to", dest="target", metavar="URI", help="where it goes")
-    sync.add_argument(
+    parser.add_argument(
+        "--from",
+        dest="source",
+        metavar="URI",
+        help="connection string of the source; starts a new sync",
+    )
+    parser.add_argument(
+        "--to", dest="target", metavar="URI", help="connection string of the target"
+    )
+    parser.add_argument(
         "--state",
         metavar="DIR",
         default="psdb-sync",
-        help="where the progress is kept (%(default)s)",
+        help="directory that stores the sync's progress (default: %(default)s)",
     )
     for name, text in (
-        ("include", "only these namespaces, such as 'shop.*'"),
-        ("exclude", "all but these"),
-        ("omit", "leave a field out: shop.customers:address.street"),
-        ("mask", "hide a field's values, but keep their form"),
+        ("include", "copy only matching namespaces, such as 'shop.*'"),
+        ("exclude", "skip matching namespaces"),
+        ("omit", "do not copy a field, such as shop.customers:address.street"),
+        (
+            "mask",
+            "replace a field's values with pseudonyms of the same format; same syntax as --omit",
+        ),
     ):
-        sync.add_argument(f"--{name}", action="append", default=[], metavar="PATTERN", help=text)
-    sync.add_argument(
-        "--withoutRefused", action="store_true", help="leave out what the target cannot hold"
+        parser.add_argument(
+            f"--{name}",
+            action="append",
+            default=[],
+            metavar="PATTERN",
+            help=f"{text}; may be repeated",
+        )
+    parser.add_argument(
+        "--withoutRefused",
+        action="store_true",
+        help="skip collections and indexes that the target does not support instead of failing",
     )
-    sync.add_argument(
+    parser.add_argument(
         "--writesStopped",
         action="store_true",
-        help="nobody writes to the source: copy it once, without its change stream",
+        help="copy once without following a change stream; the source must receive no writes",
     )
-    sync.add_argument("--reverse", action="store_true", help="the same as the action reverse")
-    sync.add_argument("--json", action="store_true", help="status as JSON")
-
-
-def run(options: argparse.Namespace) -> int:
-    """Run the tool that a command line asks for; return the exit code."""
-    if options.command == "backup":
-        from psdb.tools.backup import backup
-
-        return backup(options.folder, options.uri, options.dbpath)
-    if options.command == "restore":
-        from psdb.tools.backup import restore
-
-        return restore(options.folder, options.dbpath)
-    if options.command == "export":
-        from psdb.tools.exporting import export
-
-        return export(options)
-    from psdb.tools.importing import import_
-
-    return import_(options)
+    parser.add_argument("--reverse", action="store_true", help="same as the reverse action")
+    parser.add_argument("--json", action="store_true", help="print the status as JSON")

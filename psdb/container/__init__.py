@@ -1,1 +1,1 @@
-"""What a container of PSDB starts with."""
+"""The entry point and health check of the container image, compatible with MongoDB's image."""

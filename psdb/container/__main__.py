@@ -1,14 +1,22 @@
-"""Run the program of a container, after its first start's scripts, as the image's own user."""
+"""`python -m psdb.container`: drops root privileges, then runs the entry point."""
 
 import sys
-from pathlib import Path
 
+from psdb.cli.config_file import ConfigError
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
+from psdb.cli.messages import print_error
+from psdb.cli.tls_options import hide_passwords
 from psdb.container.command_lines import as_psdb, dbpath_of
 from psdb.container.entrypoint import main
 from psdb.container.user import become
 
 if __name__ == "__main__":
-    asked = as_psdb(sys.argv[1:])
-    if asked[0] == "psdb":
-        become("psdb", Path(dbpath_of(asked)))
-    sys.exit(main(asked))
+    hide_passwords(sys.argv[1:])
+    try:
+        arguments = as_psdb(sys.argv[1:])
+        if arguments[0] == "psdb":
+            become("psdb", dbpath_of(arguments))
+    except ConfigError as error:
+        print_error(str(error))
+        sys.exit(EXIT_BAD_OPTIONS)
+    sys.exit(main(arguments))

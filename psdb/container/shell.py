@@ -1,6 +1,7 @@
-"""Runs a script for `mongosh`, with the part of its functions that such scripts use.
+"""Execution of `mongosh` init scripts in QuickJS.
 
-`shell.js` has the functions; each comes to a command, which this side sends.
+`shell.js` implements the common shell helpers in terms of database commands, which this module
+sends to the server.
 """
 
 from __future__ import annotations
@@ -18,17 +19,17 @@ _WRITING: Final = json_util.RELAXED_JSON_OPTIONS
 
 
 class ScriptFailedError(Exception):
-    """A script ended with an error; the message says which and why."""
+    """An init script threw an exception."""
 
 
 class _Bridge:
-    """Takes a script's commands as text and answers as text."""
+    """Exchanges commands and replies with a script as Extended JSON."""
 
     def __init__(self, client: Any) -> None:
         self._client = client
 
     def command(self, db: str, text: str) -> str:
-        """Run a command; a cursor's documents come all at once."""
+        """Run a command; a cursor is read to its end into the first batch."""
         from pymongo.errors import PyMongoError
 
         try:
@@ -46,14 +47,12 @@ class _Bridge:
         return json_util.dumps(reply, json_options=_WRITING)
 
 
-def run_script(
-    script: Path, uri: str, db: str, login: dict[str, Any], environment: dict[str, str]
-) -> None:
-    """Run a script whose `db` is a database of the server at `uri`."""
+def run_script(script: Path, uri: str, db: str, environment: dict[str, str]) -> None:
+    """Run a script with its `db` variable bound to a database of the server at `uri`."""
     import quickjs
     from pymongo import MongoClient
 
-    with MongoClient[dict[str, Any]](uri, **login) as client:
+    with MongoClient[dict[str, Any]](uri) as client:
         context = quickjs.Context()
         context.add_callable("__command", _Bridge(client).command)
         context.add_callable("__print", lambda text: sys.stdout.write(f"{text}\n") and None)

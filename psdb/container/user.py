@@ -1,4 +1,4 @@
-"""Who a container's program runs as: not root, even where the mounted folder is root's."""
+"""Privilege dropping: servers do not run as root, even if root owns the mounted volume."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ import pwd
 from pathlib import Path
 
 
-def become(name: str, folder: Path) -> None:
-    """Give a folder to a user, and go on as that user.
+def become(name: str, directory: Path | None) -> None:
+    """Make a user the owner of a directory, and switch this process to that user.
 
-    Who is not root goes on as it is, and so does root where there is no such user: outside of the
-    image.
+    Does nothing unless the process runs as root and the user exists, as it does in the image.
     """
-    user = next((one for one in pwd.getpwall() if one.pw_name == name), None)
+    user = next((entry for entry in pwd.getpwall() if entry.pw_name == name), None)
     if os.geteuid() != 0 or user is None:
         return
-    folder.mkdir(parents=True, exist_ok=True)
-    for path in (folder, *folder.rglob("*")):
-        if path.lstat().st_uid != user.pw_uid:
-            os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
+    if directory is not None:
+        directory.mkdir(parents=True, exist_ok=True)
+        for path in (directory, *directory.rglob("*")):
+            if path.lstat().st_uid != user.pw_uid:
+                os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
     os.initgroups(name, user.pw_gid)
     os.setgid(user.pw_gid)
     os.setuid(user.pw_uid)

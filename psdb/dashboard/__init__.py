@@ -1,5 +1,5 @@
-"""`psdb dashboard`: a cluster seen in the browser.
+"""`psdb dashboard`: a web interface for monitoring a cluster and browsing its data.
 
-`server_watch` looks at one server every second, `watch` puts together what is known of the whole
-cluster, `api` answers the page, `web` serves it on loopback, and `page/` is what browsers load.
+`server_monitor` polls one server, and `cluster_monitor` combines the results. `web` serves the
+static files in `page/` and the JSON calls in `api`, guarded by `origins` and `sessions`.
 """

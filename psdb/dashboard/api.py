@@ -1,4 +1,4 @@
-"""What the page may ask: a table of names, each a function of the view and what was sent."""
+"""The dashboard's JSON API: maps each `/api/NAME` route to its handler."""
 
 from __future__ import annotations
 
@@ -6,37 +6,37 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from psdb.dashboard import browse
-from psdb.dashboard.visits import RefusedError, Visit
+from psdb.dashboard.sessions import BadRequestError, Session
 from psdb_base.values import Document
 
-NEWS_SECONDS: Final = 10.0
+LONG_POLL_SECONDS: Final = 10.0
 
-Call: TypeAlias = Callable[[Visit, Document], Document]
-
-
-def news(visit: Visit, asked: Document) -> Document:
-    """Return the cluster's state as soon as it is newer than what the page has."""
-    found = visit.watch.news(int(asked.get("after") or 0), NEWS_SECONDS)
-    return {**found, "mayWrite": visit.may_write, "user": visit.user}
+Call: TypeAlias = Callable[[Session, Document], Document]
 
 
-def stop_operation(visit: Visit, asked: Document) -> Document:
-    """Stop a running operation."""
-    if not visit.may_write:
-        raise RefusedError("this dashboard only reads: start it with --allowWrites")
-    opid = asked.get("opid")
+def poll_state(session: Session, request: Document) -> Document:
+    """Wait for a cluster state newer than the tick in `after`, and return it."""
+    state = session.monitor.wait_for_update(int(request.get("after") or 0), LONG_POLL_SECONDS)
+    return {**state, "mayWrite": session.may_write, "user": session.user}
+
+
+def stop_operation(session: Session, request: Document) -> Document:
+    """Kill a running operation with `killOp`."""
+    if not session.may_write:
+        raise BadRequestError("this dashboard is read-only: start it with --allowWrites")
+    opid = request.get("opid")
     if not isinstance(opid, int | str) or isinstance(opid, bool):
-        raise RefusedError("the number of an operation is needed")
-    visit.watch.command_on(str(asked.get("server")), {"killOp": 1, "op": opid})
+        raise BadRequestError("an operation id is required")
+    session.monitor.command_on(str(request.get("server")), {"killOp": 1, "op": opid})
     return {}
 
 
 CALLS: Final[dict[str, Call]] = {
-    "chart": browse.bars,
+    "chart": browse.chart_data,
     "databases": browse.databases,
     "documents": browse.documents,
     "explain": browse.explain,
     "fields": browse.fields,
-    "news": news,
+    "news": poll_state,
     "stop": stop_operation,
 }

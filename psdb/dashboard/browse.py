@@ -1,6 +1,6 @@
-"""What users look at: databases, documents, plans, charts.
+"""API calls of the data browser: databases, documents, query plans and charts.
 
-Results leave as canonical Extended JSON, so that the page shows each type for what it is.
+Documents are returned as canonical Extended JSON, so that the page can show exact BSON types.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from pymongo.collection import Collection
 
 from psdb.dashboard.charting import chart, fields_of
-from psdb.dashboard.visits import RefusedError, Visit
+from psdb.dashboard.sessions import BadRequestError, Session
 from psdb.tools.notation import NotationError, parse
 from psdb_base.values import Document
 
@@ -31,121 +31,122 @@ _CANONICAL: Final = json_util.CANONICAL_JSON_OPTIONS.with_options(
 WRITING_STAGES: Final = frozenset({"$merge", "$out"})
 
 
-def databases(visit: Visit, _asked: Document) -> Document:
+def databases(session: Session, _request: Document) -> Document:
     """List databases and their collections."""
-    found = []
-    for row in visit.watch.client.list_databases():
-        names = visit.watch.client[row["name"]].list_collections(
+    results = []
+    for row in session.monitor.client.list_databases():
+        names = session.monitor.client[row["name"]].list_collections(
             filter={"name": {"$not": {"$regex": r"^system\."}}}, nameOnly=True
         )
-        found.append(
+        results.append(
             {
                 "name": row["name"],
                 "bytes": int(row.get("sizeOnDisk", 0)),
-                "collections": sorted((one["name"] for one in names), key=str.lower),
+                "collections": sorted((entry["name"] for entry in names), key=str.lower),
             }
         )
-    return {"databases": found}
+    return {"databases": results}
 
 
-def collection_of(visit: Visit, asked: Document) -> Collection[Document]:
-    """Return the collection that a page names."""
-    return visit.watch.client[str(asked["db"])].get_collection(
-        str(asked["collection"]), codec_options=_CODEC
+def collection_of(session: Session, request: Document) -> Collection[Document]:
+    return session.monitor.client[str(request["db"])].get_collection(
+        str(request["collection"]), codec_options=_CODEC
     )
 
 
-def typed(asked: Document, name: str, kind: type, empty: Any) -> Any:
-    """Return what a user typed into a field, which must be of a kind."""
-    text = str(asked.get(name) or "").strip()
+def parse_field(request: Document, name: str, kind: type, empty: Any) -> Any:
+    """Parse a form field in shell notation and check its type. Returns `empty` if it is blank."""
+    text = str(request.get(name) or "").strip()
     if not text:
         return empty
     try:
         value = parse(text)
     except NotationError as error:
-        raise RefusedError(f"{name}: {error}") from None
+        raise BadRequestError(f"{name}: {error}") from None
     if not isinstance(value, kind):
-        what = "a list of stages, [ … ]" if kind is list else "a document, { … }"
-        raise RefusedError(f"{name}: expected {what}")
+        expected = "a list of stages, [ … ]" if kind is list else "a document, { … }"
+        raise BadRequestError(f"{name}: expected {expected}")
     return value
 
 
-def pipeline_of(asked: Document, *, writes: bool) -> list[Document]:
-    """Return the pipeline that a user typed; one that writes only where that is allowed."""
-    stages: list[Document] = typed(asked, "pipeline", list, [])
+def pipeline_of(request: Document, *, writes: bool) -> list[Document]:
+    """Parse the pipeline field. `$out` and `$merge` are rejected unless `writes` is set."""
+    stages: list[Document] = parse_field(request, "pipeline", list, [])
     if not all(isinstance(stage, dict) for stage in stages):
-        raise RefusedError("pipeline: each stage is a document, { … }")
+        raise BadRequestError("pipeline: each stage must be a document, { … }")
     if not writes and any(WRITING_STAGES & stage.keys() for stage in stages):
-        raise RefusedError("$out and $merge write, and this dashboard only reads")
+        raise BadRequestError("$out and $merge are not allowed: this dashboard is read-only")
     return stages
 
 
-def documents(visit: Visit, asked: Document) -> Document:
-    """Return a page of the documents that a filter, or a pipeline, gives."""
-    collection = collection_of(visit, asked)
-    skip = max(0, int(asked.get("skip") or 0))
-    if str(asked.get("pipeline") or "").strip():
-        stages = pipeline_of(asked, writes=visit.may_write)
+def documents(session: Session, request: Document) -> Document:
+    """Return one page of the results of a filter or pipeline."""
+    collection = collection_of(session, request)
+    skip = max(0, int(request.get("skip") or 0))
+    if str(request.get("pipeline") or "").strip():
+        stages = pipeline_of(request, writes=session.may_write)
         if not any(WRITING_STAGES & stage.keys() for stage in stages):
             stages = [*stages, {"$skip": skip}, {"$limit": PAGE_DOCUMENTS + 1}]
         rows: Iterator[Document] = collection.aggregate(stages, maxTimeMS=QUERY_MS)
         return _page(rows, skip)
     cursor = collection.find(
-        typed(asked, "filter", dict, {}),
-        typed(asked, "projection", dict, None),
+        parse_field(request, "filter", dict, {}),
+        parse_field(request, "projection", dict, None),
         max_time_ms=QUERY_MS,
     )
-    sort = typed(asked, "sort", dict, {})
+    sort = parse_field(request, "sort", dict, {})
     if sort:
         cursor = cursor.sort(list(sort.items()))
     page = _page(iter(cursor.skip(skip).limit(PAGE_DOCUMENTS + 1)), skip)
-    if not typed(asked, "filter", dict, {}):
+    if not parse_field(request, "filter", dict, {}):
         page["count"] = collection.estimated_document_count()
     return page
 
 
 def _page(rows: Iterator[Document], skip: int) -> Document:
-    """Take as many documents as a page holds; say whether more follow."""
-    found: list[str] = []
+    """Serialize one page of documents, and report whether more follow."""
+    results: list[str] = []
     total, more = 0, False
     for row in rows:
-        if len(found) == PAGE_DOCUMENTS or total > PAGE_BYTES:
+        if len(results) == PAGE_DOCUMENTS or total > PAGE_BYTES:
             more = True
             break
         text = json_util.dumps(row, json_options=_CANONICAL)
         if len(text) > DOCUMENT_BYTES:
-            size = f"{len(text) / 1e6:.1f} MB, too large to be shown; give a projection"
+            size = f"{len(text) / 1e6:.1f} MB, too large to display; use a projection"
             text = json_util.dumps({"_id": row.get("_id"), "…": size}, json_options=_CANONICAL)
         total += len(text)
-        found.append(text)
-    return {"documents": found, "skip": skip, "more": more}
+        results.append(text)
+    return {"documents": results, "skip": skip, "more": more}
 
 
-def fields(visit: Visit, asked: Document) -> Document:
-    """Say which fields the first documents have, and what a chart can be made of."""
-    rows = collection_of(visit, asked).find({}, max_time_ms=QUERY_MS).limit(SAMPLE)
+def fields(session: Session, request: Document) -> Document:
+    """Return the fields that can be charted, sampled from the first documents."""
+    rows = collection_of(session, request).find({}, max_time_ms=QUERY_MS).limit(SAMPLE)
     return {"fields": fields_of(rows)}
 
 
-def bars(visit: Visit, asked: Document) -> Document:
+def chart_data(session: Session, request: Document) -> Document:
     """Return the bars of a chart."""
-    return chart(collection_of(visit, asked), asked, typed(asked, "filter", dict, {}), QUERY_MS)
+    return chart(
+        collection_of(session, request), request, parse_field(request, "filter", dict, {}), QUERY_MS
+    )
 
 
-def explain(visit: Visit, asked: Document) -> Document:
-    """Return the plan of a filter or a pipeline, and what it looked at."""
-    collection = collection_of(visit, asked)
-    if str(asked.get("pipeline") or "").strip():
+def explain(session: Session, request: Document) -> Document:
+    """Return the query plan and execution statistics of a filter or pipeline."""
+    collection = collection_of(session, request)
+    if str(request.get("pipeline") or "").strip():
         command: Document = {
             "aggregate": collection.name,
-            "pipeline": pipeline_of(asked, writes=False),
+            "pipeline": pipeline_of(request, writes=False),
             "cursor": {},
         }
     else:
-        command = {"find": collection.name, "filter": typed(asked, "filter", dict, {})}
+        command = {"find": collection.name, "filter": parse_field(request, "filter", dict, {})}
         for name in ("sort", "projection"):
-            if typed(asked, name, dict, None):
-                command[name] = typed(asked, name, dict, None)
+            if parse_field(request, name, dict, None):
+                command[name] = parse_field(request, name, dict, None)
     reply = collection.database.command(
         {"explain": command, "verbosity": "executionStats", "maxTimeMS": QUERY_MS}
     )

@@ -1,35 +1,33 @@
-"""The catalog of a sharded cluster: shards, routers, and which chunk is where."""
+"""The dashboard's copy of the sharding catalog: shards, routers and chunk placement."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from bson import json_util
-from pymongo import DESCENDING
+from pymongo import DESCENDING, MongoClient
 from pymongo.database import Database
 
+from psdb.tools import topology
 from psdb_base.values import Document
 
 COLLECTIONS_MAX: Final = 50
 CHUNKS_MAX: Final = 2000
-"""Of one collection; a picture of more shows nothing more."""
+"""The limit per collection. The page cannot draw more chunks distinguishably."""
 _ROUTER_SECONDS: Final = 60
-_NAMES: Final = json_util.RELAXED_JSON_OPTIONS
+_RELAXED: Final = json_util.RELAXED_JSON_OPTIONS
 
 
 class Catalog:
-    """What the config servers say.
+    """The catalog as last read from the config servers.
 
     Attributes:
-        shards: Name, and the addresses of the members.
-        config: The addresses of the config servers.
-        routers: Those that reported themselves lately.
-        chunks: Collections with their chunks in the order of the key.
-        error: Why nothing newer is known, "" where all is well.
-
+        shards: Each shard's name and member addresses.
+        config: The config servers' addresses.
+        routers: The routers that pinged the config servers recently.
+        chunks: The sharded collections, with their chunks in shard key order.
+        error: The error of the last refresh, or "" if it succeeded.
     """
-
-    IN_PROCESS: Final = "in-process:"
 
     def __init__(self) -> None:
         self.shards: list[Document] = []
@@ -37,29 +35,30 @@ class Catalog:
         self.routers: list[str] = []
         self.chunks: list[Document] = []
         self.error = ""
-        self._read: dict[Any, tuple[Any, Document]] = {}
+        self._chunk_cache: dict[Any, tuple[Any, Document]] = {}
 
     def addresses(self) -> list[str]:
-        """Return where the members of all sets are."""
-        found = [*self.config, *(one for row in self.shards for one in row["addresses"])]
-        return [one for one in found if not one.startswith(self.IN_PROCESS)]
+        """Return the network addresses of all shard members and config servers."""
+        hosts = [*self.config, *(host for shard in self.shards for host in shard["addresses"])]
+        return [host for host in hosts if not host.startswith(topology.IN_PROCESS)]
 
     def sets(self) -> list[Document]:
         """Return the shards and the config servers, each with addresses."""
-        if not self.shards:
-            return []
+        if not self.shards or not self.config:
+            return self.shards
         return [*self.shards, {"name": "config", "role": "config", "addresses": self.config}]
 
-    def read(self, config: Database[Document]) -> None:
-        """Look at the catalog; chunks only where something has moved."""
+    def refresh(self, client: MongoClient[Document]) -> None:
+        """Read the catalog. Chunks are read only for collections whose version has changed."""
+        config = topology.config_database(client)
         self.shards = [
             {
-                "name": row["_id"],
+                "name": shard.name,
                 "role": "shard",
-                "draining": bool(row.get("draining")),
-                "addresses": row["host"].rpartition("/")[2].split(","),
+                "draining": shard.draining,
+                "addresses": shard.addresses,
             }
-            for row in config["shards"].find().sort("_id")
+            for shard in topology.shards(client)
         ]
         latest = list(config["mongos"].find({}, {"ping": 1}).sort("ping", DESCENDING).limit(50))
         self.routers = sorted(
@@ -67,19 +66,19 @@ class Catalog:
             for row in latest
             if (latest[0]["ping"] - row["ping"]).total_seconds() < _ROUTER_SECONDS
         )
-        shards = config.client.admin.command("getShardMap")["map"]
-        self.config = shards.get("config", "").rpartition("/")[2].split(",")
+        config_servers = topology.config_servers(client)
+        self.config = [] if config_servers is None else config_servers.addresses
         rows = config["collections"].find({"uuid": {"$exists": True}}).sort("_id")
-        read = {}
+        cache = {}
         for row in rows.limit(COLLECTIONS_MAX):
             newest = config["chunks"].find_one({"uuid": row["uuid"]}, sort=[("lastmod", -1)])
-            mark = newest and (newest["_id"], newest["lastmod"])
-            known = self._read.get(row["uuid"])
-            if known is None or known[0] != mark:
-                known = mark, _chunks(config, row)
-            read[row["uuid"]] = known
-        self._read = read
-        self.chunks = [found for _mark, found in read.values()]
+            version = newest and (newest["_id"], newest["lastmod"])
+            cached = self._chunk_cache.get(row["uuid"])
+            if cached is None or cached[0] != version:
+                cached = version, _chunks(config, row)
+            cache[row["uuid"]] = cached
+        self._chunk_cache = cache
+        self.chunks = [chunks for _version, chunks in cache.values()]
 
 
 def _chunks(config: Database[Document], row: Document) -> Document:
@@ -87,14 +86,14 @@ def _chunks(config: Database[Document], row: Document) -> Document:
     chunks = config["chunks"].find({"uuid": row["uuid"]}).sort("min", 1).limit(CHUNKS_MAX)
     return {
         "ns": row["_id"],
-        "key": json_util.dumps(row["key"], json_options=_NAMES),
+        "key": json_util.dumps(row["key"], json_options=_RELAXED),
         "chunks": [
-            {"shard": one["shard"], "min": _bound(one["min"]), "max": _bound(one["max"])}
-            for one in chunks
+            {"shard": chunk["shard"], "min": _bound(chunk["min"]), "max": _bound(chunk["max"])}
+            for chunk in chunks
         ],
     }
 
 
 def _bound(key: Document) -> str:
-    text = json_util.dumps(list(key.values()), json_options=_NAMES)
+    text = json_util.dumps(list(key.values()), json_options=_RELAXED)
     return text.replace('{"$minKey": 1}', "−∞").replace('{"$maxKey": 1}', "∞")[1:-1]

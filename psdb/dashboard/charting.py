@@ -77,24 +77,24 @@ def _kind(value: Any) -> str:
 
 
 def chart(
-    collection: Collection[Document], asked: Document, matching: Document, limit_ms: int
+    collection: Collection[Document], request: Document, matching: Document, limit_ms: int
 ) -> Document:
     """Return the bars of a chart: what stands below each, and how high it is.
 
     Args:
         collection: Whose documents are counted.
-        asked: `field`, `kind`, `list` and `distinct` as `fields_of` tells them; `measure` and `of`,
+        request: `field`, `kind`, `list` and `distinct` from `fields_of`; `measure` and `of`,
             a number's field.
         matching: The filter.
         limit_ms: How long it may take.
 
     """
-    path = f"${asked['field']}"
+    path = f"${request['field']}"
     found: list[Document] = [{"$match": matching}] if matching else []
-    if asked.get("list"):
+    if request.get("list"):
         found.append({"$unwind": path})
-    key, order, step = _key(collection, found, asked, limit_ms)
-    group: Document = {"_id": key, "value": _measure(asked)}
+    key, order, step = _key(collection, found, request, limit_ms)
+    group: Document = {"_id": key, "value": _measure(request)}
     by_height = order == "height"
     rows = list(
         collection.aggregate(
@@ -119,21 +119,21 @@ def chart(
     }
 
 
-def _measure(asked: Document) -> Document:
-    measure, of = asked.get("measure"), asked.get("of")
+def _measure(request: Document) -> Document:
+    measure, of = request.get("measure"), request.get("of")
     if measure in _MEASURES and of:
         return {f"${measure}": f"${of}"}
     return {"$sum": 1}
 
 
 def _key(
-    collection: Collection[Document], found: list[Document], asked: Document, limit_ms: int
+    collection: Collection[Document], found: list[Document], request: Document, limit_ms: int
 ) -> tuple[Any, str, float]:
     """Return what the documents are grouped by, the order of the bars, and a number's step."""
-    path, kind = f"${asked['field']}", asked.get("kind")
+    path, kind = f"${request['field']}", request.get("kind")
     if kind not in ("date", "day", "number"):
         return path, "height", 0.0
-    if kind == "number" and asked.get("distinct", 0) <= BARS_MAX:
+    if kind == "number" and request.get("distinct", 0) <= BARS_MAX:
         return path, "value", 0.0
     ends = next(
         iter(

@@ -1,6 +1,7 @@
-"""The dashboard of `psdb up`: a process of its own, which costs the servers nothing.
+"""The child process of `psdb up --dashboard`.
 
-It ends with the one that started it, whose end closes its input.
+The dashboard runs in its own process so that it does not slow down the servers. It exits when its
+stdin closes, so it cannot outlive its parent.
 """
 
 from __future__ import annotations
@@ -11,14 +12,7 @@ import sys
 
 
 async def serve_until(stopped: asyncio.Event, options: argparse.Namespace, uri: str) -> None:
-    """Wait for an end; until then the dashboard runs that a command line of `psdb up` asks for.
-
-    Args:
-        stopped: Set at the end.
-        options: The command line.
-        uri: Where the cluster is.
-
-    """
+    """Wait until `stopped` is set, running a dashboard for `uri` meanwhile if one is requested."""
     if getattr(options, "dashboard", None) is None:
         await stopped.wait()
         return
@@ -28,14 +22,14 @@ async def serve_until(stopped: asyncio.Event, options: argparse.Namespace, uri: 
     if options.dashboardWrites:
         arguments += ["--allowWrites"]
     if options.tlsMode not in (None, "allowTLS", "disabled"):
-        arguments += ["--tls", "--tlsAllowInvalidHostnames"]  # it is reached by its address
+        arguments += ["--tls", "--tlsAllowInvalidHostnames"]  # it connects by IP address
         for flag in ("tlsCAFile", "tlsCertificateKeyFile", "tlsCertificateKeyFilePassword"):
             if getattr(options, flag):
                 arguments += [f"--{flag}={getattr(options, flag)}"]
-    page = await asyncio.create_subprocess_exec(
+    process = await asyncio.create_subprocess_exec(
         sys.executable, *arguments, stdin=asyncio.subprocess.PIPE
     )
     await stopped.wait()
-    if page.stdin is not None:
-        page.stdin.close()
-    await page.wait()
+    if process.stdin is not None:
+        process.stdin.close()
+    await process.wait()

@@ -1,4 +1,4 @@
-"""`psdb dashboard`, and how `psdb up --dashboard` starts it."""
+"""The `psdb dashboard` command."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import sys
 import threading
 from typing import Final
 
-from psdb.dashboard.visits import Visits
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN
+from psdb.cli.messages import print_error, print_line
+from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
 from psdb.launch.signals import stop_signals
 from psdb.tools.connecting import arguments
@@ -16,49 +18,52 @@ from psdb_world import lifeline
 from psdb_world.real import real_world
 
 DEFAULT_PORT: Final = 8081
-EXIT_CANNOT_LISTEN: Final = 48
-TRIES: Final = 20
-"""Ports tried from the usual one on, where the user asked for none."""
+_PORTS_TRIED: Final = 20
+"""The number of consecutive ports to try if `--port` is not given."""
 
 
 def run(options: argparse.Namespace) -> int:
     """Serve the dashboard until SIGINT or SIGTERM; return the exit code."""
-    way = {name: value for name, value in arguments().items() if name.startswith("tls")}
-    visits = Visits(
-        list(options.addresses), way, real_world().secrets, may_write=options.allowWrites
+    tls = {name: value for name, value in arguments().items() if name.startswith("tls")}
+    sessions = Sessions(
+        list(options.addresses), tls, real_world().secrets, may_write=options.allowWrites
     )
-    server = _listen(options, visits)
+    try:
+        server = _listen(options, sessions)
+    except ValueError as error:
+        print_error(str(error), "psdb dashboard")
+        return EXIT_BAD_OPTIONS
     if server is None:
         return EXIT_CANNOT_LISTEN
-    sys.stdout.write(f"Dashboard: http://{options.bind_ip}:{server.server_port}/\n")
-    sys.stdout.flush()
     threading.Thread(target=server.serve_forever, name="web", daemon=True).start()
-    asyncio.run(_until_stopped(supervised=options.supervised))
+    url = f"http://{options.bind_ip}:{server.server_port}/"
+    asyncio.run(_until_stopped(url, supervised=options.supervised))
     server.shutdown()
-    visits.stop()
+    sessions.stop()
     return 0
 
 
-def _listen(options: argparse.Namespace, visits: Visits) -> WebServer | None:
+def _listen(options: argparse.Namespace, sessions: Sessions) -> WebServer | None:
     ports = (
         [options.port]
         if options.port is not None
-        else [DEFAULT_PORT + number for number in range(TRIES)]
+        else [DEFAULT_PORT + number for number in range(_PORTS_TRIED)]
     )
     failed: OSError | None = None
     for port in ports:
         try:
-            return WebServer((options.bind_ip, port), visits, options.allowHost)
+            return WebServer((options.bind_ip, port), sessions, options.allowHost)
         except OSError as error:
             failed = error
-    sys.stderr.write(f"psdb dashboard: cannot listen on port {ports[0]}: {failed}\n")
+    print_error(f"cannot listen on port {ports[0]}: {failed}", "psdb dashboard")
     return None
 
 
-async def _until_stopped(*, supervised: bool) -> None:
+async def _until_stopped(url: str, *, supervised: bool) -> None:
     stopped = asyncio.Event()
     for number in stop_signals():
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     if supervised:
         lifeline.watch(sys.stdin.fileno(), stopped.set)
+    print_line(f"Dashboard: {url}")  # only now does a signal cause a clean exit
     await stopped.wait()

@@ -1,18 +1,10 @@
-"""The web server: the page's files, and what the page asks for.
-
-Another page in the same browser reaches loopback too, so nothing is answered unless the request
-names this server as its `Host`, and what the page asks for also needs this server as its `Origin`.
-A name that someone else's DNS points here is thus refused, and so is another site's form.
-"""
+"""The dashboard's HTTP server: static files for GET, and a JSON API for POST."""
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
-from functools import cached_property
 from http import HTTPStatus
-from http.cookies import CookieError, SimpleCookie
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, Final
@@ -20,14 +12,16 @@ from typing import Any, Final
 from bson.errors import BSONError
 from pymongo.errors import ConnectionFailure, PyMongoError
 
+from psdb.cli.messages import error_summary
 from psdb.dashboard.api import CALLS
-from psdb.dashboard.visits import LoginNeededError, RefusedError, Visits
+from psdb.dashboard.origins import OriginPolicy
+from psdb.dashboard.sessions import BadRequestError, LoginRequiredError, Sessions
 from psdb_base.values import Document
 
 BODY_BYTES_MAX: Final = 1_000_000
-LOCAL_NAMES: Final = ("127.0.0.1", "localhost", "[::1]")
+_ALLOW_HOST_HINT: Final = "use psdb dashboard --allowHost to add it"
 _PAGE: Final = Path(__file__).parent / "page"
-_KINDS: Final = {
+_CONTENT_TYPES: Final = {
     ".css": "text/css",
     ".html": "text/html",
     ".js": "text/javascript",
@@ -47,38 +41,27 @@ _HEADERS: Final = {
 
 
 class WebServer(ThreadingHTTPServer):
-    """Serves one dashboard.
-
-    Args:
-        address: Where to listen.
-        visits: Who looks on.
-        names: Further names by which browsers may reach it, as `host` or `host:port`.
-
-    """
+    """Serves one dashboard. `names` are the values of `--allowHost`."""
 
     daemon_threads = True
 
-    def __init__(self, address: tuple[str, int], visits: Visits, names: list[str]) -> None:
-        self.visits = visits
+    def __init__(self, address: tuple[str, int], sessions: Sessions, names: list[str]) -> None:
+        self.sessions = sessions
         self.files = {
-            f"/{path.name}": (_KINDS[path.suffix], path.read_bytes())
+            f"/{path.name}": (_CONTENT_TYPES[path.suffix], path.read_bytes())
             for path in _PAGE.iterdir()
-            if path.suffix in _KINDS
+            if path.suffix in _CONTENT_TYPES
         }
         super().__init__(address, _Handler)
-        port = self.server_port
-        self.hosts = frozenset(
-            name if name.rpartition(":")[2].isdigit() else f"{name}:{port}"
-            for name in (*LOCAL_NAMES, *names)
-        )
+        self.origins = OriginPolicy(self.server_port, names)
 
     @property
     def cookie(self) -> str:
-        """The name of the key of a login: cookies are for all ports of a host."""
+        """The session cookie's name. It includes the port, because cookies apply to all ports."""
         return f"psdb-dashboard-{self.server_port}"
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Tell of what is wrong here; a browser that went away is not."""
+        """Report an exception, unless it only means that the browser disconnected."""
         if not isinstance(sys.exception(), ConnectionError | TimeoutError):
             super().handle_error(request, client_address)
 
@@ -89,108 +72,111 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = 60
 
     def version_string(self) -> str:
-        """Return what the header `Server` says."""
         return "PSDB"
 
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 -- the base's name
-        """Say nothing: a request comes every second."""
+    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 -- the base class's name
+        """Disable the access log, because every open page polls once per second."""
 
     def do_GET(self) -> None:
-        """Send a file of the page."""
-        if not self._is_for_us():
+        if not self._check_host():
             return
         path = self.path.partition("?")[0]
-        found = self.server.files.get("/index.html" if path == "/" else path)
-        if found is None:
+        file = self.server.files.get("/index.html" if path == "/" else path)
+        if file is None:
             self._send(HTTPStatus.NOT_FOUND, "text/plain", b"not found\n")
         else:
-            self._send(HTTPStatus.OK, f"{found[0]}; charset=utf-8", found[1])
+            self._send(HTTPStatus.OK, f"{file[0]}; charset=utf-8", file[1])
+
+    def do_HEAD(self) -> None:
+        self.do_GET()
 
     def do_POST(self) -> None:
-        """Answer the page."""
         size = self.headers.get("Content-Length", "")
-        if not size.isdecimal() or int(size) > BODY_BYTES_MAX:
+        if not size.isdecimal() or float(size) > BODY_BYTES_MAX:
             self.close_connection = True
-            self._refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the request is too large")
+            self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the request is too large")
             return
-        body = self.rfile.read(int(size))
-        if not self._is_for_us():
+        body = self.rfile.read(int(float(size)))
+        if not self._check_host():
             return
-        if self.headers.get("Origin") != f"http://{self.headers['Host']}":
-            self._refuse(HTTPStatus.FORBIDDEN, "only the dashboard's own page may ask this")
+        origin = self.headers.get("Origin", "")
+        if not self.server.origins.allows_origin(self.headers["Host"], origin):
+            self._send_error(
+                HTTPStatus.FORBIDDEN, f"this origin is not allowed; {_ALLOW_HOST_HINT}"
+            )
             return
         try:
-            asked = json.loads(body or b"{}")
-        except ValueError:
-            asked = None
-        if not isinstance(asked, dict):
-            self._refuse(HTTPStatus.BAD_REQUEST, "the request is no JSON object")
+            request = json.loads(body or b"{}")
+        except (RecursionError, ValueError):
+            request = None
+        if not isinstance(request, dict):
+            self._send_error(HTTPStatus.BAD_REQUEST, "the request body must be a JSON object")
             return
-        self._answer(self.path.removeprefix("/api/"), asked)
+        self._call(self.path.removeprefix("/api/"), request)
 
-    def _is_for_us(self) -> bool:
-        """Check by which name the browser reaches this server."""
-        if self.headers.get("Host", "").lower() in self.server.hosts:
+    def _check_host(self) -> bool:
+        """Return whether the Host header is allowed. If it is not, send an error."""
+        if self.server.origins.allows_host(self.headers.get("Host", "")):
             return True
-        self._refuse(HTTPStatus.MISDIRECTED_REQUEST, "this name is not the dashboard's")
+        self._send_error(HTTPStatus.MISDIRECTED_REQUEST, f"unknown host name; {_ALLOW_HOST_HINT}")
         return False
 
-    @cached_property
-    def _own(self) -> dict[str, Callable[[Document], None]]:
-        return {"login": self._log_in, "logout": self._log_out}
-
-    def _answer(self, name: str, asked: Document) -> None:
+    def _call(self, name: str, request: Document) -> None:
+        sessions = self.server.sessions
         try:
-            if name in self._own:
-                self._own[name](asked)
+            if name == "login":
+                self._send_json({}, token=sessions.log_in(request))
+            elif name == "logout":
+                sessions.log_out(self._token())
+                self._send_json({}, token="")
             elif name in CALLS:
-                self._send_json(CALLS[name](self.server.visits.find(self._key()), asked))
+                self._send_json(CALLS[name](sessions.find(self._token()), request))
             else:
-                self._refuse(HTTPStatus.NOT_FOUND, "there is no such call")
-        except LoginNeededError:
-            self._refuse(HTTPStatus.UNAUTHORIZED, "log in first")
-        except RefusedError as error:
-            self._refuse(HTTPStatus.BAD_REQUEST, str(error))
+                self._send_error(HTTPStatus.NOT_FOUND, "unknown API call")
+        except LoginRequiredError:
+            self._send_error(HTTPStatus.UNAUTHORIZED, "log in first")
+        except BadRequestError as error:
+            self._send_error(HTTPStatus.BAD_REQUEST, str(error))
+        except ConnectionFailure as error:
+            self._send_error(HTTPStatus.BAD_GATEWAY, error_summary(error))
         except PyMongoError as error:
-            away = isinstance(error, ConnectionFailure)
-            status = HTTPStatus.BAD_GATEWAY if away else HTTPStatus.BAD_REQUEST
-            self._refuse(status, str(error).split(", full error:", 1)[0])
-        except (BSONError, KeyError, OverflowError, TypeError, ValueError) as error:
-            self._refuse(HTTPStatus.BAD_REQUEST, f"{type(error).__name__}: {error}")
+            self._send_error(HTTPStatus.BAD_REQUEST, error_summary(error))
+        except (BSONError, KeyError, OverflowError, RecursionError, TypeError, ValueError) as error:
+            self._send_error(HTTPStatus.BAD_REQUEST, f"{type(error).__name__}: {error}")
 
-    def _key(self) -> str:
-        try:
-            found = SimpleCookie(self.headers.get("Cookie", "")).get(self.server.cookie)
-        except CookieError:
-            return ""
-        return found.value if found is not None else ""
+    def _token(self) -> str:
+        # SimpleCookie would discard the whole header if another application's cookie is malformed.
+        for cookie in ";".join(self.headers.get_all("Cookie", [])).split(";"):
+            name, _, value = cookie.strip().partition("=")
+            if name == self.server.cookie:
+                return value
+        return ""
 
-    def _log_in(self, asked: Document) -> None:
-        self._send_json({}, cookie=self.server.visits.log_in(asked))
+    def _send_error(self, status: HTTPStatus, message: str) -> None:
+        self._send(status, "application/json", json.dumps({"error": message}).encode())
 
-    def _log_out(self, _asked: Document) -> None:
-        self.server.visits.log_out(self._key())
-        self._send_json({}, cookie="")
-
-    def _refuse(self, status: HTTPStatus, why: str) -> None:
-        self._send(status, "application/json", json.dumps({"error": why}).encode())
-
-    def _send_json(self, document: Document, cookie: str | None = None) -> None:
-        more = {}
-        if cookie is not None:
-            age = "" if cookie else "; Max-Age=0"
-            more["Set-Cookie"] = (
-                f"{self.server.cookie}={cookie}; Path=/; HttpOnly; SameSite=Strict{age}"
-            )
+    def _send_json(self, document: Document, token: str | None = None) -> None:
+        """Send a reply. A token sets the session cookie, and an empty token deletes it."""
+        headers = {}
+        if token is not None:
+            cookie = f"{self.server.cookie}={token}; Path=/; HttpOnly; SameSite=Strict"
+            if self.headers["Origin"].lower().startswith("https:"):
+                cookie += "; Secure"
+            headers["Set-Cookie"] = cookie if token else f"{cookie}; Max-Age=0"
         body = json.dumps(document, default=str).encode()
-        self._send(HTTPStatus.OK, "application/json", body, more)
+        self._send(HTTPStatus.OK, "application/json", body, headers)
 
     def _send(
-        self, status: HTTPStatus, kind: str, body: bytes, more: dict[str, str] | None = None
+        self,
+        status: HTTPStatus,
+        content_type: str,
+        body: bytes,
+        headers: dict[str, str] | None = None,
     ) -> None:
         self.send_response(status)
-        for name, value in {**_HEADERS, **(more or {}), "Content-Type": kind}.items():
+        for name, value in {**_HEADERS, **(headers or {}), "Content-Type": content_type}.items():
             self.send_header(name, value)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body)
+        if self.command != "HEAD":
+            self.wfile.write(body)

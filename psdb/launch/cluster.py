@@ -1,7 +1,7 @@
-"""A cluster in one process: router, config server and shards on one event loop.
+"""A single-process cluster: a router, a config server and shards on one event loop.
 
-They are the same objects that run as processes of their own; only the ways between them differ:
-messages are handed over, not sent.
+These are the same server objects as in a multi-process cluster, but they exchange messages through
+function calls instead of sockets.
 """
 
 from __future__ import annotations
@@ -28,25 +28,17 @@ def host_of(shard: str) -> str:
 
 
 class LocalCluster:
-    """Config server, shards and router under one folder.
-
-    Args:
-        world: Clock, random, disk, network, log, shared by all.
-        options: The parsed command line.
-        dbpath: The folder; each member has its own below it.
-        shards: How many shards.
-
-    """
+    """The servers of a single-process cluster. Each member has a subdirectory of `dbpath`."""
 
     def __init__(self, world: World, options: Document, dbpath: str, shards: int = 1) -> None:
         self._last_connection_id = 1_000_000
         world = replace(world, log=world.log.bind(service="S"))
-        # The router asks who may; what it hands over has passed.
+        # Only the router accepts connections, and it authorizes every request that it forwards.
         security = {**options.get("security", {}), "authorization": "disabled"}
-        inside = {**options, "security": security}
-        self.config = ConfigServer(world, inside, f"{dbpath}/config")
+        member_options = {**options, "security": security}
+        self.config = ConfigServer(world, member_options, f"{dbpath}/config")
         self.shards = {
-            name: Member(world, MEMBER_COMMANDS, inside, f"{dbpath}/{name}")
+            name: Member(world, MEMBER_COMMANDS, member_options, f"{dbpath}/{name}")
             for name in (f"shard{number}" for number in range(shards))
         }
         self.shard = self.shards[SHARD_NAME]
@@ -61,10 +53,10 @@ class LocalCluster:
         return [self.config, *self.shards.values()]
 
     def make_router(self, world: World, options: Document) -> Router:
-        """Make a router in front of these shards."""
+        """Create a router for this cluster."""
         world = replace(world, log=world.log.bind(service="R"))
         router = Router(world, options, self._connect(CONFIG_IN_PROCESS), self._connect)
-        # One process, one clock: what is handed over needs no news of the time.
+        # With a shared clock, in-process messages need not gossip the cluster time.
         router.clock = self.config.clock
         return router
 
@@ -83,7 +75,7 @@ class LocalCluster:
         return connect_over_network(self.config.world, host)
 
     async def start(self) -> None:
-        """Start the members, see that the shards are registered, start the router."""
+        """Start the members, register the shards, and start the router."""
         await self.config.start()
         self.config.given_config_host = CONFIG_IN_PROCESS
         for name, member in self.shards.items():
@@ -102,11 +94,9 @@ class LocalCluster:
         await self.router.start()
 
     async def stop(self) -> None:
-        """Stop the router first, so that nothing new comes, then the members.
+        """Stop the router first, so that no new requests arrive, then the members.
 
-        Raises:
-            MongoError: The first that a member could not be stopped cleanly for; all have stopped.
-
+        If a member fails to stop cleanly, the first MongoError is raised after all have stopped.
         """
         await self.router.stop()
         failed: MongoError | None = None

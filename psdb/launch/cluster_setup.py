@@ -1,13 +1,15 @@
-"""Making a cluster of processes that run: replica sets, then shards.
+"""Cluster bootstrap: initiates replica sets on running servers and adds them as shards.
 
-Every step looks first at what is there, so that it may be taken again on each start.
+Every step checks the current state first, so the sequence can be repeated at each start, after a
+failure, or concurrently with itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, TypeAlias, TypeVar
 
 from psdb.launch import first_user
 from psdb.launch.layout import Layout, Process
@@ -19,28 +21,113 @@ from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import Network
 
 T = TypeVar("T")
+RunCommand: TypeAlias = Callable[[str, Document], Awaitable[Document]]
+"""Runs an `admin` command on the server at an address. Raises MongoError on any failure."""
+
 POLL_SECONDS: Final = 0.05
 _HELLO: Final[Document] = {"hello": 1}
 AS_CLIENT: Final = as_client(_HELLO)
-_ASK_SECONDS: Final = 5.0
+_CONNECT_SECONDS: Final = 5.0
 
 
 class NotFormedError(Exception):
-    """A step did not come to its end in time."""
+    """A bootstrap step timed out."""
+
+
+class SetupSteps:
+    """The bootstrap steps that `psdb up` and `psdb initiate` share.
+
+    Args:
+        run: Sends a command to a server.
+        deadline: Returns the event loop time by which a step that starts now must succeed.
+        poll_seconds: The delay between attempts.
+    """
+
+    def __init__(self, run: RunCommand, deadline: Callable[[], float], poll_seconds: float) -> None:
+        self._run = run
+        self._deadline = deadline
+        self._poll_seconds = poll_seconds
+
+    async def retry(self, goal: str, attempt: Callable[[], Awaitable[T | None]]) -> T:
+        """Repeat an attempt until it neither fails nor returns None, and return its result."""
+        reason = "no response"
+        try:
+            async with asyncio.timeout_at(self._deadline()):
+                while True:
+                    try:
+                        result = await attempt()
+                    except MongoError as error:
+                        reason = str(error)
+                    else:
+                        if result is not None:
+                            return result
+                    await asyncio.sleep(self._poll_seconds)
+        except TimeoutError:
+            raise NotFormedError(f"timed out waiting for {goal}: {reason}") from None
+
+    async def wait_for_server(self, host: str) -> Document:
+        """Return the server's `hello` response."""
+        return await self.retry(f"{host} to respond", partial(self._run, host, _HELLO))
+
+    async def initiate(self, name: str, hosts: Sequence[str], *, configsvr: bool) -> list[str]:
+        """Initiate a replica set unless it exists. Return the hosts that already belonged to it."""
+        members = [host for host in hosts if "setName" in await self.wait_for_server(host)]
+        if not members:
+            config: Document = {
+                "_id": name,
+                "members": [{"_id": number, "host": host} for number, host in enumerate(hosts)],
+            }
+            if configsvr:
+                config["configsvr"] = True
+            await self.retry(f"{name} to be initiated", partial(self._initiate, hosts[0], config))
+        return members
+
+    async def _initiate(self, host: str, config: Document) -> bool:
+        try:
+            await self._run(host, {"replSetInitiate": config})
+        except MongoError as error:
+            if error.code != Code.ALREADY_INITIALIZED:
+                raise
+        return True
+
+    async def wait_for_primary(self, name: str, hosts: Sequence[str]) -> str:
+        return await self.retry(f"a primary of {name}", partial(self.find_primary, hosts))
+
+    async def find_primary(self, hosts: Sequence[str]) -> str | None:
+        """Return the address of the writable primary, or None if the hosts know of none."""
+        for host in hosts:
+            primary: str | None = (await self._run(host, _HELLO)).get("primary")
+            if primary is None:
+                continue
+            if primary in hosts and not (await self._run(primary, _HELLO)).get("isWritablePrimary"):
+                return None
+            return primary
+        return None
+
+    async def add_shard(self, router: str, name: str, address: str) -> None:
+        """Add a shard through a router, unless the cluster has a shard with this name."""
+
+        async def attempt() -> bool:
+            shards = (await self._run(router, {"listShards": 1}))["shards"]
+            if all(shard["_id"] != name for shard in shards):
+                await self._run(router, {"addShard": address, "name": name})
+            return True
+
+        await self.retry(f"{name} to be added as a shard through {router}", attempt)
 
 
 class ClusterBootstrap:
-    """Brings a layout's processes together.
+    """Forms a cluster from the running processes of a layout.
 
     Args:
-        network: The world's network.
-        layout: The processes.
-        seconds: How long one step may take.
-        start_routers: Called when a router would find shards: it answers clients at once.
-        poll_seconds: How long to wait before asking again.
-        greeting: How to connect: where users log in, as a server of the cluster.
-        user: Name and password of the first one, made before a router takes clients.
-
+        network: Used to connect to the servers.
+        layout: The cluster's processes.
+        seconds: The time limit of each step.
+        start_routers: Called once the shards and the first user exist, because a router accepts
+            clients as soon as it starts.
+        poll_seconds: The delay between attempts.
+        greeting: The connection handshake. With `--auth` it must authenticate as a cluster member.
+        user: The name and password of the first administrator.
     """
 
     def __init__(
@@ -60,154 +147,75 @@ class ClusterBootstrap:
         self._layout = layout
         self._seconds = seconds
         self._start_routers = start_routers
-        self._poll_seconds = poll_seconds
+        self._steps = SetupSteps(
+            self._command, lambda: asyncio.get_running_loop().time() + seconds, poll_seconds
+        )
 
     async def form(self) -> None:
-        """Initiate the sets, add the shards, wait until each part serves."""
+        """Initiate the replica sets, add the shards, and wait until every server is ready."""
         sets = self._layout.replica_sets()
         await asyncio.gather(*(self._form_set(name, sets[name]) for name in sets))
         routers = self._layout.of_role("router")
-        shards = [name for name in sets if name != "config"]
-        if routers:
-            await self._until("there is a shard", lambda: self._add_first(shards))
-        await first_user.ensure(self._ask_for_users, self._first_user)
+        shards = [name for name in sets if name != "config"] if routers else []
+        if shards:
+            await self._steps.retry("the first shard", partial(self._add_initial_shards, shards))
+        await first_user.ensure(self.run_user_command, self._first_user)
         self._start_routers()
         for router in routers:
-            await self._until(
-                f"{router.name} answers",
-                lambda router=router: self._command(  # type: ignore[misc]
-                    router, {"ping": 1}
-                ),
-            )
-        if routers:
-            for name in shards:
-                await self._until(
-                    f"{name} is a shard",
-                    lambda name=name: self._add_shard(  # type: ignore[misc]
-                        routers[0], name
-                    ),
-                )
+            await self._steps.wait_for_server(router.address)
+        for name in shards:
+            await self._steps.add_shard(routers[0].address, name, self._layout.set_address(name))
 
     async def _form_set(self, name: str, members: list[Process]) -> None:
-        """Bring one set up to a primary."""
-        replies = [
-            await self._until(
-                f"{member.name} answers",
-                lambda member=member: self._command(  # type: ignore[misc]
-                    member, _HELLO
-                ),
-            )
-            for member in members
-        ]
-        old = [member for member, reply in zip(members, replies, strict=True) if "setName" in reply]
-        if not old:
-            await self._until(f"{name} is initiated", lambda: self._initiate(name, members))
-            old = members[:1]
-        primary = await self._until(f"{name} has a primary", lambda: self._primary(old))
-        fresh = [member for member in members if member not in old]
-        if fresh and len(old) < len(members):
-            await self._until(f"{name} has all its members", lambda: self._grow(primary, members))
+        hosts = [member.address for member in members]
+        existing = await self._steps.initiate(name, hosts, configsvr=members[0].role == "configsvr")
+        await self._steps.wait_for_primary(name, hosts)
+        if 0 < len(existing) < len(hosts):
+            await self._steps.retry(f"new members of {name}", partial(self._add_members, hosts))
 
-    async def _initiate(self, name: str, members: list[Process]) -> Document:
-        config: Document = {
-            "_id": name,
-            "members": [
-                {"_id": number, "host": member.address} for number, member in enumerate(members)
-            ],
-        }
-        if members[0].role == "configsvr":
-            config["configsvr"] = True
-        try:
-            return await self._command(members[0], {"replSetInitiate": config})
-        except MongoError as error:
-            if error.code == Code.ALREADY_INITIALIZED:
-                return {}
-            raise
-
-    async def _primary(self, members: list[Process]) -> Process | None:
-        """Return the set's primary as one of its members knows it."""
-        for member in members:
-            reply = await self._command(member, _HELLO)
-            for process in self._layout.processes:
-                if process.address == reply.get("primary"):
-                    found = await self._command(process, _HELLO)
-                    return process if found.get("isWritablePrimary") else None
-        return None
-
-    async def _grow(self, primary: Process, members: list[Process]) -> bool:
-        """Add the members that the configuration lacks, one by one."""
-        config = (await self._command(primary, {"replSetGetConfig": 1}))["config"]
-        known = [row["host"] for row in config["members"]]
-        for member in members:
-            if member.address in known:
-                continue
-            rows = config["members"]
-            number = 1 + max(row["_id"] for row in rows)
-            config |= {
-                "version": config["version"] + 1,
-                "members": [*rows, {"_id": number, "host": member.address}],
-            }
-            await self._command(primary, {"replSetReconfig": config})
-            return await self._grow(primary, members)
-        return True
-
-    async def _add_first(self, shards: list[str]) -> bool | None:
-        """Have the config servers take all shards in, where there is none; others are grown."""
-        primary = await self._primary(self._layout.of_role("configsvr"))
+    async def _add_members(self, hosts: list[str]) -> bool | None:
+        """Add the missing members one at a time, as reconfiguration requires."""
+        primary = await self._steps.find_primary(hosts)
         if primary is None:
             return None
-        known = await self._command(primary, {"count": "shards"}, "config")
-        for name in shards if not known["n"] else ():
-            await self._command(
-                primary,
-                {
-                    "addShard": self._layout.set_address(name),
-                    "name": name,
-                    "configdb": self._layout.set_address("config"),
-                },
-            )
+        for host in hosts:
+            config = (await self._command(primary, {"replSetGetConfig": 1}))["config"]
+            members = config["members"]
+            if all(member["host"] != host for member in members):
+                members.append({"_id": 1 + max(member["_id"] for member in members), "host": host})
+                config["version"] += 1
+                await self._command(primary, {"replSetReconfig": config})
         return True
 
-    async def _add_shard(self, router: Process, name: str) -> bool:
-        shards = await self._command(router, {"listShards": 1})
-        if name not in [row["_id"] for row in shards["shards"]]:
-            await self._command(router, {"addShard": self._layout.set_address(name), "name": name})
+    async def _add_initial_shards(self, shards: list[str]) -> bool | None:
+        """Register a new cluster's shards on the config servers. Later ones go through a router."""
+        hosts = [process.address for process in self._layout.of_role("configsvr")]
+        primary = await self._steps.find_primary(hosts)
+        if primary is None:
+            return None
+        if not (await self._command(primary, {"count": "shards"}, "config"))["n"]:
+            configdb = self._layout.set_address("config")
+            for name in shards:
+                command = {"addShard": self._layout.set_address(name), "name": name}
+                await self._command(primary, command | {"configdb": configdb})
         return True
 
-    async def _ask_for_users(self, command: Document) -> Document:
-        """Run a command where the users are kept: on the config servers, or the only set."""
+    async def run_user_command(self, command: Document) -> Document:
+        """Run a command on the primary of the replica set that stores the users."""
         members = self._layout.of_role("configsvr") or self._layout.processes
-        primary = await self._until("there is a primary", lambda: self._primary(list(members)))
+        hosts = [member.address for member in members]
+        primary = await self._steps.wait_for_primary(members[0].replica_set, hosts)
         return await self._command(primary, command)
 
-    async def _command(self, process: Process, command: Document, db: str = "admin") -> Document:
+    async def _command(self, host: str, command: Document, db: str = "admin") -> Document:
         pool = ConnectionPool(
             self._network,
-            *split_address(process.address),
+            *split_address(host),
             self._greeting,
             size_max=1,
-            connect_seconds=_ASK_SECONDS,
+            connect_seconds=_CONNECT_SECONDS,
         )
         try:
             return await pool.command(db, command, timeout_seconds=self._seconds)
         finally:
             await pool.close()
-
-    async def _until(self, what: str, ask: Callable[[], Awaitable[T | None]]) -> T:
-        """Ask until there is an answer; failures are asked again until the time is over."""
-        reason = "no answer"
-        try:
-            async with asyncio.timeout(self._seconds):
-                while True:
-                    try:
-                        answer = await ask()
-                    except MongoError as error:
-                        reason = str(error)
-                    else:
-                        if answer is not None:
-                            return answer
-                    await asyncio.sleep(self._poll_seconds)
-        except TimeoutError:
-            raise NotFormedError(
-                f"gave up waiting until {what} after {self._seconds:g} s: {reason}"
-            ) from None

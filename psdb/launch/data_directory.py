@@ -1,52 +1,47 @@
-"""What a folder holds already, and which command goes on with it.
+"""Detection of what a data directory contains.
 
-No command takes a folder with other data for an empty one: it would show an empty cluster inside
-the user's. Where a folder has data of several kinds, each command finds its own.
+A command refuses a directory that holds another kind of deployment, because it would otherwise
+create an empty cluster next to the user's data. If a directory holds several kinds, each command
+opens its own. Unrelated files, such as `lost+found`, are ignored.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal, TypeAlias
+
+Kind: TypeAlias = Literal["server", "one process", "processes"]
 
 CLUSTER_FILE: Final = "cluster.json"
 _SERVER_FILES: Final = ("manifest.json", "member.json", "journal")
-_PARTS: Final = ("shard0", "config")
-
-
-def _has_server(folder: Path) -> bool:
-    return any((folder / name).exists() for name in _SERVER_FILES)
-
-
-def _has_one_process(folder: Path) -> bool:
-    return not (folder / CLUSTER_FILE).exists() and any(
-        _has_server(folder / part) for part in _PARTS
-    )
-
-
-def _has_processes(folder: Path) -> bool:
-    return (folder / CLUSTER_FILE).exists()
-
-
-_KINDS: Final = {
-    "server": _has_server,
-    "one process": _has_one_process,
-    "processes": _has_processes,
-}
-_SAID: Final = {
-    "server": "the data of one server: start it with `psdb shardsvr --dbpath {path}` (or "
-    "`configsvr`), and with --replSet if it has one",
-    "one process": "a cluster of one process: start it with `psdb up --dbpath {path}`",
-    "processes": "a cluster of several processes: start it with the numbers that it was made with "
+_DESCRIPTIONS: Final[dict[Kind, str]] = {
+    "server": "the data of a single server: start it with `psdb shardsvr --dbpath {path}` (or "
+    "`configsvr`), adding --replSet if it is a replica set member",
+    "one process": "a single-process cluster: start it with `psdb up --dbpath {path}`",
+    "processes": "a multi-process cluster: start it with its original topology flags "
     "(`psdb up --replicas …`)",
 }
 
 
-def check(folder: Path, own: str) -> None:
-    """Raise ValueError where a folder has data, but none of a command's own kind."""
-    if _KINDS[own](folder):
+def contains(directory: Path, kind: Kind) -> bool:
+    if kind == "server":
+        return any((directory / name).exists() for name in _SERVER_FILES)
+    if (directory / CLUSTER_FILE).exists():
+        return kind == "processes"
+    return kind == "one process" and any(
+        contains(directory / name, "server") for name in ("shard0", "config")
+    )
+
+
+def has_data(directory: Path) -> bool:
+    return any(contains(directory, kind) for kind in _DESCRIPTIONS)
+
+
+def check(directory: Path, expected: Kind) -> None:
+    """Raise ValueError if the directory has data, but none of the expected kind."""
+    if contains(directory, expected):
         return
-    for kind, has in _KINDS.items():
-        if has(folder):
-            said = _SAID[kind].format(path=folder)
-            raise ValueError(f"{folder} holds {said}; or take another --dbpath")
+    for kind, description in _DESCRIPTIONS.items():
+        if contains(directory, kind):
+            content = description.format(path=directory)
+            raise ValueError(f"{directory} contains {content}; or use another --dbpath")

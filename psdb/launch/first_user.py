@@ -1,8 +1,8 @@
-"""The first user of a cluster, named by the environment as MongoDB's container images have it.
+"""Creation of a cluster's first administrator.
 
-`MONGO_INITDB_ROOT_USERNAME` and `MONGO_INITDB_ROOT_PASSWORD`, or the same with `_FILE` for files
-that hold them, make an administrator where there is no user yet, and have `psdb up` ask who its
-clients are, as `--auth` does. Without them `psdb up --auth` asks a person who begins a cluster.
+The credentials come from `MONGO_INITDB_ROOT_USERNAME` and `MONGO_INITDB_ROOT_PASSWORD` (or from
+files named by their `_FILE` variants), as in MongoDB's container image. These variables imply
+`--auth`. Without them, `psdb up --auth` prompts for the credentials of a new cluster.
 """
 
 from __future__ import annotations
@@ -13,28 +13,35 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from psdb.launch import data_directory
 from psdb_base.values import Document
 
-Ask: TypeAlias = Callable[[Document], Awaitable[Document]]
-"""Runs a command on the database `admin`."""
+AdminCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
+"""Runs a command on the `admin` database."""
 
-_NAME: Final = "MONGO_INITDB_ROOT_USERNAME"
-_SECRET: Final = "MONGO_INITDB_ROOT_PASSWORD"  # noqa: S105 -- a variable's name
+VARIABLES: Final = ("MONGO_INITDB_ROOT_USERNAME", "MONGO_INITDB_ROOT_PASSWORD")
 
 
-def named(environment: Mapping[str, str]) -> tuple[str, str] | None:
-    """Return the name and password that an environment gives, if any.
+def from_environment(environment: Mapping[str, str]) -> tuple[str, str] | None:
+    """Return the user name and password, or None if neither is set.
 
-    Raises:
-        ValueError: One of them is missing, or given twice, or its file cannot be read.
-
+    Raises ValueError if a value is missing, is given in both forms, or is in an unreadable file.
     """
-    name, secret = (_value(environment, one) for one in (_NAME, _SECRET))
-    if name is None and secret is None:
+    name, password = (_value(environment, variable) for variable in VARIABLES)
+    if name is None and password is None:
         return None
-    if not name or not secret:
-        raise ValueError(f"{_NAME} and {_SECRET} are needed together")
-    return name, secret
+    if not name or not password:
+        raise ValueError(f"{' and '.join(VARIABLES)} must both be set and not be empty")
+    return name, password
+
+
+def without_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a copy of an environment without the administrator's credentials."""
+    return {
+        name: value
+        for name, value in environment.items()
+        if name.removesuffix("_FILE") not in VARIABLES
+    }
 
 
 def _value(environment: Mapping[str, str], name: str) -> str | None:
@@ -42,35 +49,44 @@ def _value(environment: Mapping[str, str], name: str) -> str | None:
     if file is None:
         return environment.get(name)
     if name in environment:
-        raise ValueError(f"{name} and {name}_FILE exclude each other")
+        raise ValueError(f"{name} and {name}_FILE cannot both be set")
     try:
         return Path(file).read_text(encoding="utf-8").rstrip("\r\n")
     except (OSError, UnicodeDecodeError) as error:
         raise ValueError(f"cannot read {name}_FILE: {error}") from None
 
 
-def asked(dbpath: Path) -> tuple[str, str] | None:
-    """Ask for the first user of a new folder, where a person is at the terminal."""
+def prompt(dbpath: Path) -> tuple[str, str] | None:
+    """Prompt for the credentials if the cluster is new and runs in a terminal's foreground."""
     from getpass import getpass
 
     try:
-        if any(dbpath.glob("*")) or not sys.stdout.isatty() or os.tcgetpgrp(0) != os.getpgrp():
+        if data_directory.has_data(dbpath):
             return None
-        name = input("Name of the first administrator (none: a client here makes one): ").strip()
+        if not sys.stdout.isatty() or os.tcgetpgrp(0) != os.getpgrp():
+            return None
+        name = input("Name of the first administrator (leave empty to create none): ").strip()
         while name:
-            secret = getpass("Password: ")
-            if secret and secret == getpass("The same again: "):
-                return name, secret
-            sys.stdout.write("The password is needed twice, and cannot be empty.\n")
-    except (EOFError, OSError):  # no terminal, or no answer
+            password = getpass("Password: ")
+            if password and password == getpass("Enter it again: "):
+                return name, password
+            sys.stdout.write("The passwords must match and must not be empty.\n")
+    except (EOFError, OSError):  # no terminal, or end of input
         pass
     except KeyboardInterrupt:
         raise SystemExit(130) from None
     return None
 
 
-async def ensure(ask: Ask, user: tuple[str, str] | None) -> None:
-    """Make the user where there is none at all."""
-    if user is None or (await ask({"usersInfo": {"forAllDBs": True}}))["users"]:
-        return
-    await ask({"createUser": user[0], "pwd": user[1], "roles": ["root"]})
+async def users_exist(run: AdminCommand) -> bool:
+    return bool((await run({"usersInfo": {"forAllDBs": True}}))["users"])
+
+
+async def ensure(run: AdminCommand, user: tuple[str, str] | None) -> None:
+    """Create the administrator unless the cluster already has a user."""
+    if user is not None and not await users_exist(run):
+        await run(create_command(user))
+
+
+def create_command(user: tuple[str, str]) -> Document:
+    return {"createUser": user[0], "pwd": user[1], "roles": ["root"]}

@@ -1,6 +1,6 @@
-"""The file that holds the key by which the servers of a cluster know each other, as MongoDB has it.
+"""Key files in MongoDB's format, with which the servers of a cluster authenticate to each other.
 
-It holds one key, or a YAML list of two while one is exchanged for the other.
+A file contains one key, or a YAML list of two keys during key rotation.
 """
 
 from __future__ import annotations
@@ -11,6 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from psdb_store.files.durable import replace_file
+from psdb_world.real import real_world
+
 KEY_CHARACTERS_MIN: Final = 6
 KEY_CHARACTERS_MAX: Final = 1024
 _KEYS_MAX: Final = 2
@@ -19,50 +22,47 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/=]*")
 
 
 class KeyFileError(Exception):
-    """The file cannot be read, others may read it, or it holds no such keys; it says which."""
+    """A key file is unreadable, accessible to other users, or malformed."""
 
 
 def read_keys(path: str) -> tuple[bytes, ...]:
-    """Return the keys of a file; KeyFileError where it has none that can be taken."""
+    """Return the keys in a file. Raises KeyFileError if the file is unusable."""
     import yaml
 
     try:
         if Path(path).stat().st_mode & 0o077:
-            raise _refused(path, "its permissions are too open: only its owner may have any")
-        text = Path(path).read_text(encoding="utf-8").replace("\t", " ")  # YAML wants no tabs
-        content = yaml.load(text, yaml.BaseLoader)  # noqa: S506 -- it makes texts and lists only
+            raise _invalid(path, "its permissions are too open; run chmod 600 on it")
+        text = Path(path).read_text(encoding="utf-8").replace("\t", " ")  # YAML forbids tabs
+        content = yaml.load(text, yaml.BaseLoader)  # noqa: S506 -- builds only strings and containers
     except (OSError, UnicodeDecodeError) as error:
-        raise _refused(path, str(error)) from None
+        raise _invalid(path, str(error)) from None
     except yaml.YAMLError:
-        raise _refused(path, "it is neither a key nor a list of keys") from None
+        raise _invalid(path, "it is neither a key nor a list of keys") from None
     keys = content if type(content) is list else [content]
     if len(keys) > _KEYS_MAX:
-        raise _refused(path, f"it holds more than {_KEYS_MAX} keys")
+        raise _invalid(path, f"it contains more than {_KEYS_MAX} keys")
     return tuple(_key(path, key) for key in keys)
 
 
 def _key(path: str, text: object) -> bytes:
     if type(text) is not str or not text:
-        raise _refused(path, "it is neither a key nor a list of keys")
+        raise _invalid(path, "it is neither a key nor a list of keys")
     key = "".join(text.split())
     if not _BASE64.fullmatch(key):
-        raise _refused(path, "a key has characters that base64 has not")
+        raise _invalid(path, "a key contains non-base64 characters")
     if not KEY_CHARACTERS_MIN <= len(key) <= KEY_CHARACTERS_MAX:
-        raise _refused(
+        raise _invalid(
             path,
-            f"a key has {len(key)} characters, not {KEY_CHARACTERS_MIN} to {KEY_CHARACTERS_MAX}",
+            f"a key has {len(key)} characters; expected {KEY_CHARACTERS_MIN} to "
+            f"{KEY_CHARACTERS_MAX}",
         )
     return key.encode()
 
 
-def _refused(path: str, why: str) -> KeyFileError:
-    return KeyFileError(f"cannot take the key file {path}: {why}")
+def _invalid(path: str, reason: str) -> KeyFileError:
+    return KeyFileError(f"cannot use the key file {path}: {reason}")
 
 
 def write_key(path: Path, secrets: Callable[[int], bytes]) -> None:
-    """Make a file with a key of the world's secrets; OSError where that fails."""
-    fresh = path.with_name(f"{path.name}.new")
-    fresh.unlink(missing_ok=True)
-    fresh.touch(mode=0o600, exist_ok=False)
-    fresh.write_text(b64encode(secrets(_KEY_BYTES)).decode() + "\n", encoding="utf-8")
-    fresh.replace(path)
+    """Durably create a key file with a random key, readable only by its owner."""
+    replace_file(real_world().disk, str(path.absolute()), b64encode(secrets(_KEY_BYTES)) + b"\n")

@@ -1,7 +1,7 @@
-"""What `psdb up` starts when one process is not enough: names, roles, ports, folders.
+"""The layout of a multi-process cluster: names, roles, ports and directories of its servers.
 
-The layout is written to `cluster.json` in the dbpath, so that the next start finds the same
-members at the same ports. More shards, routers or members may be asked for then, not fewer.
+The layout is stored in `cluster.json` in the data directory, so that every member keeps its port
+across restarts. A restart may add shards, routers or members, but cannot remove any.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from msgspec.structs import asdict
 
 from psdb.launch import data_directory
 from psdb.launch.key_file import write_key
+from psdb_store.files.durable import make_durable_dirs, replace_file
+from psdb_world.real import real_world
 
 FILE: Final = data_directory.CLUSTER_FILE
 KEY_FILE: Final = "cluster.key"
@@ -25,14 +27,12 @@ HOST: Final = "127.0.0.1"
 
 
 class Process(Struct, frozen=True):
-    """One process of the cluster.
+    """One server process of the cluster.
 
     Attributes:
-        name: As its folder, its log and messages call it.
-        role: The command: `shardsvr`, `configsvr` or `router`.
-        replica_set: The set it belongs to, "" for a router.
-        port: Where it listens.
-
+        name: The base name of its data directory and log file.
+        role: Its subcommand: `shardsvr`, `configsvr` or `router`.
+        replica_set: The name of its replica set; empty for a router.
     """
 
     name: str
@@ -42,12 +42,11 @@ class Process(Struct, frozen=True):
 
     @property
     def address(self) -> str:
-        """Where it is reached."""
         return f"{HOST}:{self.port}"
 
 
 class Shape(Struct, frozen=True):
-    """How many of each; a plain replica set when `replica_set` names it."""
+    """The requested topology: a sharded cluster, or a replica set if `replica_set` is set."""
 
     replica_set: str = ""
     replicas: int = 1
@@ -57,12 +56,12 @@ class Shape(Struct, frozen=True):
 
     @property
     def is_one_process(self) -> bool:
-        """Whether one process holds all of it."""
-        one = self.replicas == self.shards == self.config_servers == self.routers == 1
-        return one and not self.replica_set
+        """Whether the whole cluster runs in a single process."""
+        minimal = self.replicas == self.shards == self.config_servers == self.routers == 1
+        return minimal and not self.replica_set
 
     def check(self) -> None:
-        """Raise ValueError, with the flag, for numbers that make no cluster."""
+        """Raise ValueError, naming the flag, if a count is invalid."""
         for flag, number in (
             ("replicas", self.replicas),
             ("shards", self.shards),
@@ -72,16 +71,16 @@ class Shape(Struct, frozen=True):
             if not 1 <= number <= MEMBERS_MAX:
                 raise ValueError(f"--{flag} must be between 1 and {MEMBERS_MAX}, got {number}")
             if self.replica_set and flag != "replicas" and number != 1:
-                raise ValueError(f"--{flag} does not go with --replset, which has no router")
+                raise ValueError(f"--{flag} cannot be used with --replset")
 
     def processes(self) -> list[tuple[str, str, str]]:
-        """Return (name, role, replica set) of each process, those that clients use first."""
+        """Return (name, role, replica set) of each process, client-facing processes first."""
         if self.replica_set:
             return _members(self.replica_set, "shardsvr", self.replicas)
-        found = [(f"router-{number}", "router", "") for number in range(self.routers)]
+        processes = [(f"router-{number}", "router", "") for number in range(self.routers)]
         for number in range(self.shards):
-            found += _members(f"shard{number}", "shardsvr", self.replicas)
-        return found + _members("config", "configsvr", self.config_servers)
+            processes += _members(f"shard{number}", "shardsvr", self.replicas)
+        return processes + _members("config", "configsvr", self.config_servers)
 
 
 def _members(name: str, role: str, count: int) -> list[tuple[str, str, str]]:
@@ -89,24 +88,17 @@ def _members(name: str, role: str, count: int) -> list[tuple[str, str, str]]:
 
 
 class Layout(Struct, frozen=True):
-    """The processes of one dbpath."""
+    """The processes that share one data directory."""
 
     dbpath: Path
     processes: tuple[Process, ...]
 
     @classmethod
     def plan(cls, dbpath: Path, shape: Shape, port: int, free_port: Callable[[], int]) -> Layout:
-        """Lay out a cluster, as it was before where there was one.
+        """Plan a cluster, keeping the ports of the processes that already exist.
 
-        Args:
-            dbpath: Folder of the whole cluster.
-            shape: What is asked for.
-            port: The first process's; others follow. 0 takes free ones.
-            free_port: Gives a port that nobody listens on.
-
-        Raises:
-            ValueError: The folder holds another cluster, or fewer processes are asked for.
-
+        New processes get consecutive ports from `port` on, or ports from `free_port` if it is 0.
+        Raises ValueError if the directory contains another kind of deployment or more processes.
         """
         known = _read(dbpath)
         wanted = shape.processes()
@@ -114,39 +106,36 @@ class Layout(Struct, frozen=True):
         missing = [name for name in known if name not in names]
         if missing:
             raise ValueError(
-                f"{dbpath} holds a cluster with {', '.join(missing)} as well: start it with "
-                f"`psdb up {_flags(known)}` or higher numbers, or take another --dbpath"
+                f"{dbpath} contains a cluster that also has {', '.join(missing)}: start it with "
+                f"`psdb up {_flags(known)}` or higher counts, or use another --dbpath"
             )
         data_directory.check(dbpath, "processes")
         taken = [process.port for process in known.values()]
-        found = []
+        processes = []
         for name, role, replica_set in wanted:
             process = known.get(name)
             if process is None:
                 chosen = _next_port(port, taken) if port else free_port()
                 taken.append(chosen)
                 process = Process(name, role, replica_set, chosen)
-            found.append(process)
-        return cls(dbpath, tuple(found))
+            processes.append(process)
+        return cls(dbpath, tuple(processes))
 
     @property
     def key_file(self) -> Path:
-        """The key of the cluster's servers; clusters of earlier releases have none."""
+        """The generated cluster key. Clusters created by early releases have none."""
         return self.dbpath / KEY_FILE
 
     def write(self, secrets: Callable[[int], bytes]) -> None:
-        """Keep it for the next start; a new cluster gets a key of the world's secrets."""
-        self.dbpath.mkdir(parents=True, exist_ok=True)
+        """Store the layout durably. A new cluster first gets a key generated from `secrets`."""
+        disk, dbpath = real_world().disk, self.dbpath.absolute()
+        make_durable_dirs(disk, str(dbpath))
         if not (self.dbpath / FILE).exists():
             write_key(self.key_file, secrets)
         document = {"format": FORMAT, "processes": [asdict(process) for process in self.processes]}
-        file = self.dbpath / FILE
-        fresh = file.with_suffix(".json.new")
-        fresh.write_text(json.dumps(document, indent=1) + "\n", encoding="utf-8")
-        fresh.replace(file)
+        replace_file(disk, str(dbpath / FILE), f"{json.dumps(document, indent=1)}\n".encode())
 
     def of_role(self, role: str) -> list[Process]:
-        """Return the processes of a role."""
         return [process for process in self.processes if process.role == role]
 
     def replica_sets(self) -> dict[str, list[Process]]:
@@ -172,17 +161,15 @@ class Layout(Struct, frozen=True):
         hosts = ",".join(process.address for process in self.processes)
         return f"mongodb://{hosts}/?replicaSet={name}"
 
-    def folder(self, process: Process) -> Path:
-        """Return where a process keeps its data."""
+    def directory(self, process: Process) -> Path:
         return self.dbpath / process.name
 
     def log(self, process: Process) -> Path:
-        """Return where a process writes its log."""
         return self.dbpath / f"{process.name}.log"
 
 
 def _flags(known: dict[str, Process]) -> str:
-    """Return the flags that a cluster was started with."""
+    """Return the topology flags that describe an existing cluster."""
     sets: dict[str, int] = {}
     for process in known.values():
         sets[process.replica_set] = sets.get(process.replica_set, 0) + 1
@@ -210,6 +197,6 @@ def _read(dbpath: Path) -> dict[str, Process]:
         return {}
     document: dict[str, Any] = json.loads(text)
     if document.get("format") != FORMAT:
-        raise ValueError(f"{dbpath / FILE} has the format {document.get('format')}, not {FORMAT}")
+        raise ValueError(f"{dbpath / FILE} has format {document.get('format')}, not {FORMAT}")
     rows = [Process(**row) for row in document["processes"]]
     return {process.name: process for process in rows}

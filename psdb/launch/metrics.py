@@ -1,4 +1,4 @@
-"""`--metricsPort`: a server's figures for Prometheus, over HTTP."""
+"""The Prometheus HTTP endpoint of a server (`--metricsPort`)."""
 
 from __future__ import annotations
 
@@ -16,37 +16,37 @@ _REQUEST_SECONDS: Final = 10.0
 
 
 async def listen(node: Node, addresses: list[str], port: int) -> asyncio.Server:
-    """Answer `GET /metrics` with a node's figures."""
-    asks = LocalChannel(node.handle, lambda: 0)
+    """Serve a node's metrics at `/metrics`."""
+    channel = LocalChannel(node.handle, lambda: 0)
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async with asyncio.timeout(_REQUEST_SECONDS):
                 head = await reader.readuntil(b"\r\n\r\n")
-                writer.write(await _reply(asks, head))
+                writer.write(await _reply(channel, head))
                 await writer.drain()
         except (asyncio.IncompleteReadError, asyncio.LimitOverrunError, OSError, TimeoutError):
-            pass  # it went away, or never spoke HTTP
+            pass  # the client disconnected or sent no complete request
         finally:
             writer.close()
 
     return await asyncio.start_server(serve, addresses, port, limit=_HEAD_BYTES_MAX)
 
 
-async def _reply(asks: LocalChannel, head: bytes) -> bytes:
+async def _reply(channel: LocalChannel, head: bytes) -> bytes:
     method, _, rest = head.partition(b" ")
     path = rest.partition(b" ")[0].partition(b"?")[0]
     if method not in (b"GET", b"HEAD") or path not in (b"/", b"/metrics"):
-        return _response("404 Not Found", "The figures are at /metrics\n")
+        return _response("404 Not Found", "Metrics are served at /metrics\n")
     try:
-        data = (await asks.command("admin", {"getDiagnosticData": 1}))["data"]
+        data = (await channel.command("admin", {"getDiagnosticData": 1}))["data"]
     except MongoError as error:
         return _response("503 Service Unavailable", f"{error.message}\n")
     return _response("200 OK", exposition(data, labels_of(data)), head=method == b"HEAD")
 
 
 def labels_of(data: Document) -> dict[str, str]:
-    """Return the exporter's labels of a server: its role, its set and its state there."""
+    """Return the role, replica set and member state labels, named as in mongodb_exporter."""
     status, members = data["serverStatus"], data.get("replSetGetStatus")
     labels = {"cl_role": str(status["process"])}
     if members:

@@ -1,4 +1,4 @@
-"""Running a server: event loop, world, listening, signals, exit codes."""
+"""The lifecycle of one server process: startup, listening, signal handling and shutdown."""
 
 from __future__ import annotations
 
@@ -7,22 +7,25 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from psdb.cli import recovery_bar
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
+from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
-from psdb.launch import data_directory, first_user, metrics
+from psdb.launch import access_warning, data_directory, first_user, metrics
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.signals import stop_signals
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_server.diagnostics.process_info import memory_total_bytes
 from psdb_server.node import Node
+from psdb_store.files import seed_marker
 from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from psdb_wire.server import Server
@@ -33,25 +36,31 @@ from psdb_world.ports import World
 from psdb_world.real import FILES, RealClock, real_world
 from psdb_world.tls import Tls, TlsError
 
-EXIT_CANNOT_LISTEN: Final = 48
-EXIT_CANNOT_OPEN: Final = 100
-EXIT_FAILED: Final = 1
-EXIT_BAD_OPTIONS: Final = 2
 _CACHE_BYTES_MIN: Final = 256 * 2**20
-_MEMORY_SECONDS: Final = 2.0
-_COLLECT_TURNS: Final = 10
-_HOLDS: Final = {"up": "one process"}
-"""What the folder of a command holds; that of others is one server's."""
+_TRIM_SECONDS: Final = 2.0
+_TRIMS_PER_COLLECTION: Final = 10
 _SERVICES: Final = {"router": "R", "shardsvr": "S", "configsvr": "S"}
 
 
+class _Servers(NamedTuple):
+    """The nodes in this process. Only the first one accepts connections."""
+
+    nodes: list[Node]
+    start: Callable[[], Awaitable[None]]
+    stop: Callable[[], Awaitable[None]]
+
+    def set_port(self, port: int) -> None:
+        for node in self.nodes:
+            node.host = f"localhost:{port}"
+
+
 def serve(options: argparse.Namespace, document: Document) -> int:
-    """Run the server that a command line asks for until SIGTERM or SIGINT."""
+    """Run a server until it receives a stop signal or `shutdown`, and return the exit code."""
     if getattr(options, "dbpath", None):
         options.dbpath = str(Path(options.dbpath).absolute())
     stdout = Output(sys.stdout.fileno()) if sys.stdout is not None else None
     try:
-        log = _log(options, stdout)
+        log = _open_log(options, stdout)
     except OSError as error:
         sys.stderr.write(f"Error: cannot write the log {options.logpath}: {error.strerror}\n")
         return EXIT_FAILED
@@ -101,34 +110,24 @@ async def _serve(
     log = world.log.bind(component="CONTROL")
     try:
         if options.command != "router":
-            data_directory.check(Path(options.dbpath), _HOLDS.get(options.command, "server"))
+            _prepare_directory(options)
         with collector.paused():
-            nodes, start, stop = _make(world, options, document)
+            servers = _create_servers(world, options, document)
     except (MongoError, ValueError) as error:
         sys.stderr.write(f"Error: {getattr(error, 'message', error)}\n")
         return EXIT_BAD_OPTIONS
-    front = nodes[0]
-    _name(nodes, options.port)
-    stopped = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in stop_signals():
-        loop.add_signal_handler(number, stopped.set)
-    loop.add_signal_handler(signal.SIGUSR1, output.rotate)
-    if options.supervised:
-        lifeline.watch(sys.stdin.fileno(), stopped.set)
-    front.request_stop, front.rotate_log = stopped.set, output.rotate
+    front = servers.nodes[0]
+    servers.set_port(options.port)
+    stopped = _handle_signals(front, output, supervised=options.supervised)
     log.info(23285, "PSDB starting", role=options.command, dbPath=getattr(options, "dbpath", None))
     collector.keep_short()
     try:
-        await start()
-        if options.command == "up":
-            config = LocalChannel(nodes[1].handle, lambda: 0)
-            await first_user.ensure(partial(config.command, "admin"), options.first_user)
+        await _start(servers, options)
     except (MongoError, OSError) as error:
         log.bind(component="STORAGE").fatal(28595, "Cannot start", error=str(error))
         output.flush()
-        what = f"cannot open the dbpath {options.dbpath}: " if isinstance(error, OSError) else ""
-        sys.stderr.write(f"psdb: {what}{error}\n")
+        context = f"cannot open the dbpath {options.dbpath}: " if isinstance(error, OSError) else ""
+        print_error(f"{context}{error}")
         return EXIT_CANNOT_OPEN
     collector.set_apart()
     front.server = server = Server(
@@ -143,48 +142,92 @@ async def _serve(
     except OSError as error:
         log.bind(component="NETWORK").error(23024, "Failed to set up listener", error=str(error))
         output.flush()
-        sys.stderr.write(f"psdb: cannot listen on port {options.port}: {error}\n")
-        await stop()
+        print_error(f"cannot listen on port {options.port}: {error}")
+        await servers.stop()
         return EXIT_CANNOT_LISTEN
-    _name(nodes, port)
+    servers.set_port(port)
     _announce(log, options, port)
     if options.command == "up" and stdout is not None:
-        stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{_needs_tls(world)}")
-    tending = loop.create_task(_tend_memory(world))
+        suffix = "" if world.tls is None or world.tls.takes_plain else "/?tls=true"
+        stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
+    trimming = asyncio.create_task(_trim_memory(world))
     await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
-    tending.cancel()
+    trimming.cancel()
+    return await _stop(servers, log)
+
+
+def _prepare_directory(options: argparse.Namespace) -> None:
+    dbpath = Path(options.dbpath)
+    data_directory.check(dbpath, "one process" if options.command == "up" else "server")
+    marker = dbpath / seed_marker.NAME
+    if not getattr(options, "replSet", "") and os.path.lexists(marker):
+        marker.unlink()  # a standalone accepts writes, so its data is no longer disposable
+
+
+def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asyncio.Event:
+    """Install the signal handlers, and return the event that requests a shutdown."""
+    stopped = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in stop_signals():
+        loop.add_signal_handler(number, stopped.set)
+    loop.add_signal_handler(signal.SIGUSR1, output.rotate)
+    if supervised:
+        lifeline.watch(sys.stdin.fileno(), stopped.set)
+    front.request_stop, front.rotate_log = stopped.set, output.rotate
+    return stopped
+
+
+async def _start(servers: _Servers, options: argparse.Namespace) -> None:
+    await servers.start()
+    if options.command == "up":
+        config = LocalChannel(servers.nodes[1].handle, lambda: 0)
+        await first_user.ensure(partial(config.command, "admin"), options.first_user)
+    if not options.auth:
+        await _warn_about_open_access(servers.nodes[0], options)
+
+
+async def _warn_about_open_access(front: Node, options: argparse.Namespace) -> None:
+    # A supervised server's stderr is its log file.
+    to_stderr = not options.supervised
+    if to_stderr and first_user.without_variables(os.environ) != dict(os.environ):
+        print_error(
+            f"WARNING: psdb {options.command} ignores MONGO_INITDB_ROOT_*, and authentication is "
+            "disabled. Only psdb up and the container's entry point use these variables"
+        )
+    if options.command == "router" or getattr(options, "replSet", ""):
+        front.spawn(access_warning.warn_when_users_are_known(front, to_stderr=to_stderr))
+    else:
+        await access_warning.warn_if_users_exist(front, to_stderr=to_stderr)
+
+
+async def _stop(servers: _Servers, log: Logger) -> int:
     log.info(23378, "Signal received, stopping")
     code = 0
     try:
-        await stop()
+        await servers.stop()
     except MongoError as error:
-        # What was acknowledged is in the journal: the next start applies it.
+        # Acknowledged writes are in the journal, which the next start replays.
         code = EXIT_FAILED
         log.error(7100008, "The last checkpoint failed", error=str(error))
     log.info(23138, "Shutting down", exitCode=code)
     return code
 
 
-def _needs_tls(world: World) -> str:
-    """Return what a connection string says where every client has to encrypt."""
-    return "" if world.tls is None or world.tls.takes_plain else "/?tls=true"
+async def _trim_memory(world: World) -> None:
+    """Periodically return freed memory to the operating system and run the garbage collector.
 
-
-async def _tend_memory(world: World) -> None:
-    """Let the system have what was freed, now and then, and collect what was used lately.
-
-    The collector comes by itself when there are many new objects; a few may keep large messages.
+    Automatic collection depends on the number of new objects, but a few can retain large messages.
     """
     while True:
-        for _ in range(_COLLECT_TURNS):
-            await asyncio.sleep(_MEMORY_SECONDS)
+        for _ in range(_TRIMS_PER_COLLECTION):
+            await asyncio.sleep(_TRIM_SECONDS)
             if world.memory is not None:
                 await world.memory.give_back()
         collector.collect()
 
 
-def _log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
-    """Open the log: JSON to a file or pipe, lines for people to a terminal."""
+def _open_log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
+    """Open the log: JSON for a file or pipe, human-readable lines for a terminal."""
     is_terminal = not options.logpath and stdout is not None and sys.stdout.isatty()
     return RealLog(
         RealClock(),
@@ -195,49 +238,40 @@ def _log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
     )
 
 
-def _name(nodes: list[Node], port: int) -> None:
-    """Tell all nodes of the process by which name they are reached."""
-    for node in nodes:
-        node.host = f"localhost:{port}"
-
-
-def _make(
-    world: World, options: argparse.Namespace, document: Document
-) -> tuple[list[Node], Any, Any]:
-    """Make the nodes; return them, first the one that listens, and what starts and stops them."""
+def _create_servers(world: World, options: argparse.Namespace, document: Document) -> _Servers:
     from psdb_router.servers.shards import connect_over_network
 
     if options.command == "up":
         from psdb.launch.cluster import LocalCluster
 
         cluster = LocalCluster(world, document, options.dbpath)
-        for one in cluster.members:
-            one.store_options = store_options(options)
-        return [cluster.router, *cluster.members], cluster.start, cluster.stop
+        for node in cluster.members:
+            node.store_options = store_options(options)
+        return _Servers([cluster.router, *cluster.members], cluster.start, cluster.stop)
     if options.command == "router":
         from psdb_router.server import Router
 
         config = connect_over_network(world, options.configdb)
         router = Router(world, document, config, lambda host: connect_over_network(world, host))
-        return [router], router.start, router.stop
+        return _Servers([router], router.start, router.stop)
     if options.command == "configsvr":
         from psdb_configsvr.server import ConfigServer
 
         config_server = ConfigServer(world, document, options.dbpath)
         config_server.store_options = store_options(options)
         config_server.connect = lambda host: connect_over_network(world, host)
-        return [config_server], config_server.start, config_server.stop
+        return _Servers([config_server], config_server.start, config_server.stop)
     from psdb_shardsvr.commands.table import MEMBER_COMMANDS
     from psdb_shardsvr.member import Member
 
     member = Member(world, MEMBER_COMMANDS, document, options.dbpath)
     member.store_options = store_options(options)
     member.connect = lambda host: connect_over_network(world, host)
-    return [member], member.start, member.stop
+    return _Servers([member], member.start, member.stop)
 
 
 def store_options(options: argparse.Namespace) -> StoreOptions:
-    """Take the store's settings from the command line."""
+    """Return the storage engine's settings for a command line."""
     if options.wiredTigerCacheSizeGB is not None:
         cache_bytes = int(options.wiredTigerCacheSizeGB * 2**30)
     elif options.cacheSizeMB is not None:
@@ -250,13 +284,13 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
     if options.oplogSize is not None:
         settings = replace(settings, oplog_bytes=options.oplogSize * 2**20)
     if options.oplogMinRetentionHours is not None:
-        kept_ms = int(options.oplogMinRetentionHours * 3_600_000)
-        settings = replace(settings, oplog_retention_ms=kept_ms)
+        retention_ms = int(options.oplogMinRetentionHours * 3_600_000)
+        settings = replace(settings, oplog_retention_ms=retention_ms)
     return settings
 
 
 async def _listen(server: Server, options: argparse.Namespace, front: Node) -> int:
-    """Listen on all addresses asked for; return the port."""
+    """Listen on all configured addresses and return the port."""
     addresses = ["0.0.0.0"] if options.bind_ip_all else options.bind_ip.split(",")  # noqa: S104
     port = options.port
     for address in addresses:
@@ -264,12 +298,12 @@ async def _listen(server: Server, options: argparse.Namespace, front: Node) -> i
         if options.command == "router" and options.sharedPort:
             await server.listen(address.strip(), options.sharedPort, shared=True)
     if options.metricsPort is not None:
-        await metrics.listen(front, [one.strip() for one in addresses], options.metricsPort)
+        await metrics.listen(front, [address.strip() for address in addresses], options.metricsPort)
     return int(port)
 
 
 def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:
-    """Write the lines that harnesses wait for."""
+    """Log the startup warnings and the mongod messages that test harnesses wait for."""
     if not options.auth:
         log.warning(
             22120,
@@ -278,7 +312,7 @@ def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:
         )
     if getattr(options, "durability", None) == "none":
         log.warning(
-            7100012, "Writes are acknowledged before they are on the disk (--durability none)"
+            7100012, "Writes are acknowledged before they are synced to disk (--durability none)"
         )
     if not getattr(options, "replSet", ""):
         log.bind(component="REPL").info(

@@ -1,4 +1,4 @@
-"""Which signals end PSDB cleanly."""
+"""The signals that trigger a clean shutdown."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import signal
 
 
 def stop_signals() -> list[signal.Signals]:
-    """Return the signals that end a server cleanly; `nohup` takes the terminal's end off them.
+    """Return the signals to handle. SIGHUP is left out if it is ignored, as under `nohup`.
 
-    The others count also where they were ignored before: shells start jobs in the background so.
+    The others are handled even if ignored, because shells start background jobs that way.
     """
-    known = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT]
+    signals = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        known.append(signal.SIGHUP)
-    return known
+        signals.append(signal.SIGHUP)
+    return signals

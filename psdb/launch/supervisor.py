@@ -1,7 +1,7 @@
-"""`psdb up` with several processes: starts them, keeps them running, stops them all.
+"""The process supervisor of a multi-process `psdb up`.
 
-A child that ends unasked is started again, after a pause that grows while it keeps ending. The
-children's input is a pipe from here: when this process is gone, however it went, they stop.
+A server that exits unexpectedly is restarted with exponential backoff. Each server's stdin is a
+pipe from the supervisor, so the servers stop when the supervisor dies for any reason.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import argparse
 import asyncio
 import signal
 import socket
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -18,32 +17,34 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb.cli import recovery_bar
-from psdb.cli.options import STORAGE_FLAGS, ByCores
-from psdb.cli.tls_options import arguments_of
+from psdb.cli.argument_types import AutoRouterCount
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
+from psdb.cli.messages import print_error, print_line
 from psdb.dashboard import child as dashboard
+from psdb.launch import access_warning, first_user
+from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap, NotFormedError
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process, Shape
 from psdb.launch.signals import stop_signals
+from psdb_base.errors import MongoError
 from psdb_wire.handshake import as_server
 from psdb_world.real import real_world
 from psdb_world.tls import Tls, TlsError
 
 READY_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 20.0
-PAUSE_SECONDS: Final = 0.2
-PAUSE_SECONDS_MAX: Final = 10.0
-STEADY_SECONDS: Final = 30.0
-"""A child that has run for this long begins anew with the shortest pause."""
-EXIT_BAD_OPTIONS: Final = 2
-EXIT_FAILED: Final = 1
-_HOPELESS: Final = frozenset({2, 48, 100})
-"""Exit codes of a server that will not start however often it is tried."""
+BACKOFF_SECONDS: Final = 0.2
+BACKOFF_SECONDS_MAX: Final = 10.0
+STABLE_SECONDS: Final = 30.0
+"""The uptime after which a server's backoff is reset."""
+_FATAL_EXIT_CODES: Final = frozenset({EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN})
+"""Startup failures that a restart cannot fix."""
 
 
 def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
-    """Run a cluster of processes, each `main`, until SIGINT or SIGTERM; return the exit code."""
+    """Run the cluster until a stop signal and return the exit code. Each server runs `main`."""
     dbpath = Path(options.dbpath).absolute()
     try:
         layout = Layout.plan(dbpath, shape, options.port, free_port)
@@ -54,21 +55,23 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
         if options.keyFile is not None:
             read_keys(options.keyFile)
         elif options.auth:
-            raise ValueError("this cluster has no key yet: make one and give it with --keyFile")
+            raise ValueError(
+                "this cluster has no key: create a key file and pass it with --keyFile"
+            )
         if options.tls is not None:
             Tls(options.tls)
     except (KeyFileError, TlsError, ValueError) as error:
-        sys.stderr.write(f"psdb: {error}\n")
+        print_error(str(error))
         return EXIT_BAD_OPTIONS
     except OSError as error:
-        sys.stderr.write(f"psdb: cannot write to {dbpath}: {error}\n")
+        print_error(f"cannot write to {dbpath}: {error}")
         return EXIT_FAILED
     fork_server = ForkServer(sorted({process.role for process in layout.processes}), main)
     return asyncio.run(_Supervisor(options, layout, fork_server).run())
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on now."""
+    """Return a port that is currently unused."""
     with socket.socket() as probe:
         probe.bind((HOST, 0))
         port: int = probe.getsockname()[1]
@@ -76,64 +79,22 @@ def free_port() -> int:
 
 
 def _shared_port(options: argparse.Namespace, layout: Layout) -> int | None:
-    """Return the port of all routers: as it is asked for, or a free one.
+    """Return the routers' shared port, or None if they have none.
 
-    It is tried first, since the system would let the routers of two clusters share one.
+    The port is probed first, because SO_REUSEPORT would let two clusters share it unnoticed.
     """
     taken = [process.port for process in layout.processes]
-    asked: int | None = options.sharedPort
-    if asked is None and (options.replset or not isinstance(options.routers, ByCores)):
+    requested: int | None = options.sharedPort
+    if requested is None and (options.replset or not isinstance(options.routers, AutoRouterCount)):
         return None
-    port = asked or next(one for one in iter(free_port, 0) if one not in taken)
+    port = requested or next(free for free in iter(free_port, 0) if free not in taken)
     if port not in taken:
         with suppress(OSError), socket.create_server((HOST, port)):
             return port
-    raise ValueError(f"--sharedPort {port}: the port is taken")
-
-
-def command_line(options: argparse.Namespace, layout: Layout, process: Process) -> list[str]:
-    """Return the arguments of `psdb` for one process."""
-    arguments = [
-        process.role,
-        "--port",
-        str(process.port),
-        "--supervised",
-        "--logpath",
-        str(layout.log(process)),
-        "--networkMessageCompressors",
-        options.networkMessageCompressors,
-    ]
-    arguments += ["--bind_ip_all"] if options.bind_ip_all else ["--bind_ip", options.bind_ip]
-    if options.keyFile is not None:
-        arguments += ["--keyFile", options.keyFile]
-    arguments += arguments_of(options)
-    arguments += ["-v"] * options.verbose
-    arguments += ["--auth"] * options.auth
-    arguments += ["--transitionToAuth"] * options.transitionToAuth
-    arguments += ["--noscripting"] * options.noscripting
-    arguments += ["--quiet"] * options.quiet
-    arguments += ["--faults"] * options.faults
-    arguments += ["--maxConns", str(options.maxConns)]
-    if options.metricsPort is not None:
-        arguments += ["--metricsPort", str(options.metricsPort + layout.processes.index(process))]
-    for name, value in sorted((options.parameters or {}).items()):
-        arguments += ["--setParameter", f"{name}={value}"]
-    for flag in ("slowms", "slowOpSampleRate"):
-        if getattr(options, flag) is not None:
-            arguments += [f"--{flag}", str(getattr(options, flag))]
-    if process.role == "router":
-        arguments += ["--sharedPort", str(options.sharedPort)] if options.sharedPort else []
-        return [*arguments, "--configdb", layout.set_address("config")]
-    for flag in STORAGE_FLAGS:
-        value = getattr(options, flag)
-        if value is not None:
-            arguments += [f"--{flag}", str(value)]
-    return [*arguments, "--replSet", process.replica_set, "--dbpath", str(layout.folder(process))]
+    raise ValueError(f"--sharedPort {port}: the port is in use")
 
 
 class _Supervisor:
-    """The processes of one layout."""
-
     def __init__(
         self, options: argparse.Namespace, layout: Layout, fork_server: ForkServer
     ) -> None:
@@ -141,21 +102,22 @@ class _Supervisor:
         self._layout = layout
         self._fork_server = fork_server
         self._running: dict[str, Child] = {}
-        self._keepers: dict[str, asyncio.Task[None]] = {}
+        self._monitors: dict[str, asyncio.Task[None]] = {}
         self._stopping = asyncio.Event()
         self._ready = False
         self._code = 0
         self._signals = 0
 
     async def run(self) -> int:
-        """Start all, say so, and wait for the end."""
+        """Start and bootstrap the servers, then run until a stop is requested."""
         loop = asyncio.get_running_loop()
         for number in stop_signals():
-            loop.add_signal_handler(number, self._signalled)
+            loop.add_signal_handler(number, self._on_signal)
         await self._fork_server.connect()
         listening = loop.create_task(self._listen())
         self._start("configsvr", "shardsvr")
-        formed = loop.create_task(self._formation().form())
+        bootstrap = self._bootstrap()
+        formed = loop.create_task(bootstrap.form())
         stopped = loop.create_task(self._stopping.wait())
         logs = [self._layout.log(process) for process in self._layout.processes]
         bar = loop.create_task(recovery_bar.of_children(logs))
@@ -164,15 +126,15 @@ class _Supervisor:
         try:
             await stopped
         except asyncio.CancelledError:
-            await self._announce(formed)
+            await self._serve(bootstrap, formed)
         formed.cancel()
         await self._stop()
         self._fork_server.close()
         listening.cancel()
         return self._code
 
-    def _formation(self) -> ClusterBootstrap:
-        """Return what brings the processes together; where they have a key, as one of them."""
+    def _bootstrap(self) -> ClusterBootstrap:
+        """Create the bootstrap, which authenticates as a cluster member if there is a key."""
         key_file = self._options.keyFile
         keys = read_keys(key_file) if key_file else ()
         tls = None if self._options.tls is None else Tls(self._options.tls)
@@ -187,43 +149,47 @@ class _Supervisor:
         )
 
     def _start(self, *roles: str) -> None:
-        """Start the processes of some roles, and keep them running."""
+        """Start and monitor the servers that have one of the roles."""
         for process in self._layout.processes:
             if process.role in roles and not self._stopping.is_set():
-                self._keepers[process.name] = asyncio.create_task(self._keep(process))
+                self._monitors[process.name] = asyncio.create_task(self._monitor(process))
 
     async def _listen(self) -> None:
-        """Hear of the children; without the fork server there is no cluster."""
+        """Process the fork server's events, and stop the cluster if the fork server exits."""
         await self._fork_server.listen()
-        _say("the process that starts the others has ended")
+        print_error("the fork server exited unexpectedly; stopping the cluster")
         self._code = EXIT_FAILED
         for child in self._running.values():
             child.send(signal.SIGKILL)
             child.ended(-signal.SIGKILL)
         self._stopping.set()
 
-    async def _announce(self, formed: asyncio.Task[None]) -> None:
-        """Print the connection string and wait for the end."""
+    async def _serve(self, bootstrap: ClusterBootstrap, formed: asyncio.Task[None]) -> None:
+        """Print the connection string after the bootstrap, and wait for a stop request."""
         try:
             await formed
         except NotFormedError as error:
-            _say(f"{error}; see the logs in {self._layout.dbpath}")
+            print_error(f"{error}; see the logs in {self._layout.dbpath}")
             self._code = EXIT_FAILED
             return
         self._ready = True
         tls = self._options.tls
         secure = tls is not None and tls.mode == "requireTLS"
         uri = self._layout.uri
-        more = ("&" if "?" in uri else "?") + "tls=true" if secure else ""
-        sys.stdout.write(f"PSDB is ready: {uri}{more}\n")
+        suffix = ("&" if "?" in uri else "?") + "tls=true" if secure else ""
+        if not self._options.auth:
+            # Each server also logs this warning, but those logs do not reach the terminal.
+            with suppress(MongoError, NotFormedError):
+                if await first_user.users_exist(bootstrap.run_user_command):
+                    access_warning.print_warning()
+        print_line(f"PSDB is ready: {uri}{suffix}")
         if self._options.sharedPort:
             shared = f"mongodb://{HOST}:{self._options.sharedPort}/?loadBalanced=true"
-            sys.stdout.write(f"All routers behind one port: {shared}{'&tls=true' * secure}\n")
-        sys.stdout.flush()
+            print_line(f"All routers behind one port: {shared}{'&tls=true' * secure}")
         await dashboard.serve_until(self._stopping, self._options, self._layout.uri)
 
-    def _signalled(self) -> None:
-        """Stop; a second signal stops at once."""
+    def _on_signal(self) -> None:
+        """Begin a clean shutdown. A second signal kills the servers."""
         self._signals += 1
         self._stopping.set()
         if self._signals > 1:
@@ -232,27 +198,27 @@ class _Supervisor:
 
     # -- one process ----------------------------------------------------------------------------
 
-    async def _keep(self, process: Process) -> None:
-        """Run a process again and again until the cluster stops."""
+    async def _monitor(self, process: Process) -> None:
+        """Run a server, restarting it until the cluster stops."""
         loop = asyncio.get_running_loop()
-        pause = PAUSE_SECONDS
+        backoff = BACKOFF_SECONDS
         while not self._stopping.is_set():
             started = loop.time()
             code = await self._run(process)
             if self._stopping.is_set():
                 return
-            if code in _HOPELESS and not self._ready:
-                _say(f"{process.name} cannot start: {_last_line(self._layout.log(process))}")
+            if code in _FATAL_EXIT_CODES and not self._ready:
+                print_error(f"{process.name} cannot start: {_last_line(self._layout.log(process))}")
                 self._code = code
                 self._stopping.set()
                 return
-            pause = PAUSE_SECONDS if loop.time() - started > STEADY_SECONDS else pause
-            _say(
-                f"{process.name} ended ({_reason(code)}); it is started again in {pause:g} s, "
-                f"its log is {self._layout.log(process)}"
+            backoff = BACKOFF_SECONDS if loop.time() - started > STABLE_SECONDS else backoff
+            print_error(
+                f"{process.name} exited ({_reason(code)}); restarting it in {backoff:g} s; "
+                f"see {self._layout.log(process)}"
             )
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            await asyncio.sleep(backoff)
+            backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
 
     async def _run(self, process: Process) -> int:
         """Run a process once; return its exit code."""
@@ -266,18 +232,18 @@ class _Supervisor:
         finally:
             self._running.pop(process.name, None)
 
-    # -- the end ---------------------------------------------------------------------------------
+    # -- shutdown --------------------------------------------------------------------------------
 
     async def _stop(self) -> None:
-        """Stop the routers, so that nothing new comes, then all members at once."""
+        """Stop the routers first, so that no new requests arrive, then all members."""
         self._stopping.set()
-        await self._end(self._layout.of_role("router"))
-        await self._end(list(self._layout.processes))
-        for keeper in self._keepers.values():
-            keeper.cancel()
-        await asyncio.gather(*self._keepers.values(), return_exceptions=True)
+        await self._terminate(self._layout.of_role("router"))
+        await self._terminate(list(self._layout.processes))
+        for monitor in self._monitors.values():
+            monitor.cancel()
+        await asyncio.gather(*self._monitors.values(), return_exceptions=True)
 
-    async def _end(self, processes: list[Process]) -> None:
+    async def _terminate(self, processes: list[Process]) -> None:
         children = [
             self._running[process.name] for process in processes if process.name in self._running
         ]
@@ -290,11 +256,6 @@ class _Supervisor:
             except TimeoutError:
                 child.send(signal.SIGKILL)
                 await child.wait()
-
-
-def _say(text: str) -> None:
-    sys.stderr.write(f"psdb: {text}\n")
-    sys.stderr.flush()
 
 
 def _last_line(log: Path) -> str:

@@ -150,7 +150,7 @@ def clear(session: Session, _text: str) -> Iterator[str]:
 
 def workers(session: Session, _text: str) -> Iterator[str]:
     """Show the servers: roles, lag, and how many chunks each shard has."""
-    found = status.first(session.addresses)
+    found = status.collect_from_first(session.addresses)
     yield status.render(found) if found is not None else "no server answers"
 
 

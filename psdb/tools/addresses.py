@@ -1,4 +1,4 @@
-"""Where the small tools look for a server: `HOST:PORT`, several of them, or a connection string."""
+"""Seed list parsing without the driver: `HOST:PORT[,…]` or a connection string."""
 
 from __future__ import annotations
 
@@ -22,17 +22,11 @@ _OPTIONS: Final = {
         "tlsCertificateKeyFilePassword",
     )
 } | {"ssl": "tls"}
-"""Options of a connection string that count, in lower case, and as a client takes them."""
+"""Maps each supported connection string option, in lower case, to its PyMongo name."""
 
 
 class Addresses(list[str]):
-    """Each `host:port`, and as whom to log in there.
-
-    Attributes:
-        login: Arguments for a client: name, password, the database that knows the user, and how
-            the connection is encrypted.
-
-    """
+    """A list of `host:port`. `login` has the `MongoClient` arguments for credentials and TLS."""
 
     def __init__(self, addresses: Iterable[str], login: dict[str, str | bool]) -> None:
         super().__init__(addresses)
@@ -40,34 +34,29 @@ class Addresses(list[str]):
 
 
 def addresses_of(text: str) -> Addresses:
-    """Return each `host:port` that a text names, which may be what `psdb up` prints.
+    """Parse a seed list. Only the hosts, credentials and TLS options of a URI are used.
 
-    Of a connection string only the user and TLS count beside that; an address without a port gets
-    MongoDB's.
-
-    Raises:
-        ValueError: It names none, or a port that is none.
-
+    The port defaults to 27017. Raises ValueError if an address is malformed.
     """
-    front, _, rest = text.removeprefix(_SCHEME).partition("/")
-    user, _, hosts = front.rpartition("@")
-    return Addresses((_with_port(one, text) for one in hosts.split(",")), _login(user, rest))
+    authority, _, rest = text.removeprefix(_SCHEME).partition("/")
+    user, _, hosts = authority.rpartition("@")
+    return Addresses((_with_port(host, text) for host in hosts.split(",")), _login(user, rest))
 
 
 def _login(user: str, rest: str) -> dict[str, str | bool]:
     database, _, options = rest.partition("?")
-    given = dict(parse_qsl(options))
-    found: dict[str, str | bool] = {
+    query = dict(parse_qsl(options))
+    login: dict[str, str | bool] = {
         _OPTIONS[name.lower()]: {"true": True, "false": False}.get(value, value)
-        for name, value in given.items()
+        for name, value in query.items()
         if name.lower() in _OPTIONS
     }
     if not user:
-        return found
-    name, colon, secret = user.partition(":")
-    found["username"] = unquote_plus(name)
-    found["authSource"] = given.get("authSource", database or "admin")
-    return found | {"password": unquote_plus(secret)} if colon else found
+        return login
+    name, colon, password = user.partition(":")
+    login["username"] = unquote_plus(name)
+    login["authSource"] = query.get("authSource", database or "admin")
+    return login | {"password": unquote_plus(password)} if colon else login
 
 
 def _with_port(address: str, text: str) -> str:

@@ -1,4 +1,4 @@
-"""How the tools reach a server: whom they log in as, and how the connection is encrypted."""
+"""Connection settings of the command-line tools: credentials and TLS."""
 
 from __future__ import annotations
 
@@ -16,44 +16,41 @@ if TYPE_CHECKING:
 _arguments: ContextVar[Document] = ContextVar("arguments", default={})  # noqa: B039 -- never changed
 
 
-def connect_as(options: argparse.Namespace) -> None:
-    """Take what a command line, or the connection string in it, says for all clients from now on.
-
-    What the flags say goes before what the string says.
-    """
-    of_string = getattr(getattr(options, "addresses", None), "login", {})
-    _arguments.set(of_string | client_arguments(options))
+def set_client_options(options: argparse.Namespace) -> None:
+    """Set the options of all later clients. Flags take precedence over the connection string."""
+    from_uri = getattr(getattr(options, "addresses", None), "login", {})
+    _arguments.set(from_uri | client_arguments(options))
 
 
 def arguments() -> Document:
-    """Return what a client is given beside the address."""
+    """Return the `MongoClient` keyword arguments for authentication and TLS."""
     return _arguments.get()
 
 
-def direct_client(address: str, select_ms: int, **more: Any) -> MongoClient[Document]:
-    """Return a client for one server, whatever it is."""
+def direct_client(address: str, select_ms: int, **extra: Any) -> MongoClient[Document]:
+    """Return a client that connects directly to one server, without topology discovery."""
     from pymongo import MongoClient
 
     return MongoClient(
         f"mongodb://{address}/",
         directConnection=True,
         serverSelectionTimeoutMS=select_ms,
-        **more | arguments(),
+        **extra | arguments(),
     )
 
 
 def context() -> ssl.SSLContext | None:
-    """Return how a plain socket is to be encrypted, None where it is not."""
-    given = arguments()
-    if not given.get("tls"):
+    """Return the TLS context for a raw socket, or None if TLS is not requested."""
+    settings = arguments()
+    if not settings.get("tls"):
         return None
-    found = ssl.create_default_context(cafile=given.get("tlsCAFile"))
-    if given.get("tlsCertificateKeyFile"):
-        found.load_cert_chain(
-            given["tlsCertificateKeyFile"],
-            password=lambda: given.get("tlsCertificateKeyFilePassword") or "",
+    tls = ssl.create_default_context(cafile=settings.get("tlsCAFile"))
+    if settings.get("tlsCertificateKeyFile"):
+        tls.load_cert_chain(
+            settings["tlsCertificateKeyFile"],
+            password=lambda: settings.get("tlsCertificateKeyFilePassword") or "",
         )
-    blind = given.get("tlsAllowInvalidCertificates", False)
-    found.check_hostname = not (blind or given.get("tlsAllowInvalidHostnames"))
-    found.verify_mode = ssl.CERT_NONE if blind else ssl.CERT_REQUIRED
-    return found
+    insecure = settings.get("tlsAllowInvalidCertificates", False)
+    tls.check_hostname = not (insecure or settings.get("tlsAllowInvalidHostnames"))
+    tls.verify_mode = ssl.CERT_NONE if insecure else ssl.CERT_REQUIRED
+    return tls

@@ -1,4 +1,4 @@
-"""`psdb ping`: a health check that costs one socket and no driver."""
+"""`psdb ping`: a health check that avoids the cost of importing the driver."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from psdb_wire.frames import FrameReader, build_op_msg, parse
 
 
 def ping(addresses: list[str], timeout_seconds: float, *, ready: bool = False) -> int:
-    """Ask servers until one answers; return 0 when one does, 1 when none.
+    """Return 0 if one of the servers responds, otherwise 1.
 
-    With `ready` an answer is not enough: a client has to find data there.
+    With `ready`, the server must also be able to serve clients.
     """
     try:
-        secure = context()
+        tls = context()
     except OSError as error:
         sys.stderr.write(f"psdb ping: cannot use the certificates: {error}\n")
         return 1
     for address in addresses:
         try:
-            asks = partial(_ask, address, timeout_seconds, secure)
-            reply = _use(asks) if ready else asks({"ping": 1, "$db": "admin"})
+            run = partial(_command, address, timeout_seconds, tls)
+            reply = _check_ready(run) if ready else run({"ping": 1, "$db": "admin"})
         except (OSError, MongoError) as error:
             sys.stderr.write(f"{address}: {error}\n")
             continue
@@ -40,23 +40,23 @@ def ping(addresses: list[str], timeout_seconds: float, *, ready: bool = False) -
     return 1
 
 
-def _use(asks: Callable[[Document], Document]) -> Document:
-    """Return an answer that is ok where a client can work, else one that says why not."""
-    hello = asks({"hello": 1, "$db": "admin"})
+def _check_ready(run: Callable[[Document], Document]) -> Document:
+    """Return an ok reply if the server can serve clients, otherwise a reply with the reason."""
+    hello = run({"hello": 1, "$db": "admin"})
     if not hello.get("isWritablePrimary") and not hello.get("secondary"):
         return {"ok": 0.0, "errmsg": "neither primary nor secondary yet"}
     if hello.get("msg") != "isdbgrid":
         return hello
-    shards = asks({"find": "shards", "limit": 1, "$db": "config"})
-    if shards.get("code") == Code.UNAUTHORIZED:  # who logs in will see
+    shards = run({"find": "shards", "limit": 1, "$db": "config"})
+    if shards.get("code") == Code.UNAUTHORIZED:  # the shards cannot be checked without logging in
         return hello
     if shards.get("ok") == 1.0 and not shards["cursor"]["firstBatch"]:
         return {"ok": 0.0, "errmsg": "the cluster has no shards yet"}
     return shards
 
 
-def _ask(
-    address: str, timeout_seconds: float, secure: ssl.SSLContext | None, command: Document
+def _command(
+    address: str, timeout_seconds: float, tls: ssl.SSLContext | None, command: Document
 ) -> Document:
     host, _, port = address.rpartition(":")
     body = bson_codec.encode(command)
@@ -66,9 +66,9 @@ def _ask(
         connection = open_sockets.enter_context(
             socket.create_connection((host, int(port)), timeout_seconds)
         )
-        if secure is not None:
+        if tls is not None:
             connection = open_sockets.enter_context(
-                secure.wrap_socket(connection, server_hostname=host)
+                tls.wrap_socket(connection, server_hostname=host)
             )
         connection.settimeout(timeout_seconds)
         connection.sendall(build_op_msg(1, 0, body))

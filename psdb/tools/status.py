@@ -1,47 +1,43 @@
-"""`psdb status`: members, roles, terms, lag and chunks of a cluster, on one screen.
+"""`psdb status`: a summary of a cluster's members, terms, replication lag and chunks.
 
-Whatever cannot be asked is shown as such: a status command is wanted most when parts are down.
+Unreachable servers are reported instead of causing an error, because the command is most needed
+when parts of the cluster are down.
 """
 
 from __future__ import annotations
 
 import json
-import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
+
+from pymongo import MongoClient
+from pymongo.database import Database
+from pymongo.errors import PyMongoError
 
 from psdb.cli.columns import columns
+from psdb.cli.messages import error_summary, format_duration, print_error, print_line
+from psdb.launch import access_warning
+from psdb.tools import topology
 from psdb.tools.connecting import direct_client
 from psdb_base.values import Document
 from psdb_base.version import PSDB_VERSION
 
-if TYPE_CHECKING:
-    from pymongo import MongoClient
-    from pymongo.database import Database
-
-ASK_MS: Final = 2000
+_TIMEOUT_MS: Final = 2000
 _CLEAR: Final = "\x1b[H\x1b[2J"
 _ADDRESS_COLUMNS: Final = 24
-_IN_PROCESS: Final = "in-process:"
 
 
 def show(addresses: list[str], *, as_json: bool, watch_seconds: float | None) -> int:
-    """Print what the first server that answers knows; 1 when none does.
-
-    With `watch_seconds` again and again.
-    """
+    """Print the status, repeatedly with `watch_seconds`. Return 1 if no server responds."""
     while True:
-        status = first(addresses)
+        status = collect_from_first(addresses)
         if status is None:
             if watch_seconds is None:
                 return 1
         else:
             text = json.dumps(status) if as_json else render(status)
             clear = _CLEAR if watch_seconds is not None and not as_json else ""
-            sys.stdout.write(f"{clear}{text}\n")
-            sys.stdout.flush()
+            print_line(f"{clear}{text}")
         if watch_seconds is None:
             return 0
         try:
@@ -50,49 +46,62 @@ def show(addresses: list[str], *, as_json: bool, watch_seconds: float | None) ->
             return 0
 
 
-# -- asking ----------------------------------------------------------------------------------------
+# -- collecting ------------------------------------------------------------------------------------
 
 
-def first(addresses: list[str]) -> Document | None:
-    """Return what the first server that answers knows, None where none does."""
-    from pymongo.errors import PyMongoError
-
+def collect_from_first(addresses: list[str]) -> Document | None:
     for address in addresses:
         try:
             return collect(address)
         except PyMongoError as error:
-            sys.stderr.write(f"psdb status: {address}: {_reason(error)}\n")
+            print_error(f"{address}: {error_summary(error)}", "psdb status")
     return None
 
 
 def collect(address: str) -> Document:
-    """Ask a router, or a member, for what it knows; plain values that JSON can hold.
-
-    Raises:
-        PyMongoError: The server at `address` does not answer.
-
-    """
+    """Return the status as JSON-compatible values. Raises PyMongoError if the server is down."""
     with _client(address) as client:
         hello = client.admin.command("hello")
         status: Document = {"address": address, "version": PSDB_VERSION, "sets": []}
-        if hello.get("msg") == "isdbgrid":
+        if topology.is_router(hello):
             status["kind"] = "router"
-            _ask_router(client, status)
+            _add_cluster(client, status)
         elif "setName" in hello:
             status["kind"] = "member"
-            status["sets"].append(replica_set(hello["setName"], "", [address, *hello["hosts"]]))
+            status["sets"].append(_replica_set(hello["setName"], "", [address, *hello["hosts"]]))
         else:
             status["kind"] = "standalone"
+    # During a rolling change, each server may have a different setting.
+    servers = dict.fromkeys([address, *_reachable_members(status)])
+    status["unprotected"] = [server for server in servers if _is_unprotected(server)]
     return status
 
 
-def _ask_router(client: MongoClient[Document], status: Document) -> None:
-    catalog = _catalog(client)
-    for row in catalog["shards"].find().sort("_id"):
-        status["sets"].append(_set_of(row["host"], "shard", row["_id"], row.get("draining")))
-    config = _config_servers(client)
+def _reachable_members(status: Document) -> list[str]:
+    return [
+        member["address"]
+        for replica_set in status["sets"]
+        for member in replica_set["members"]
+        if member["role"] != "unreachable" and not member["address"].startswith(topology.IN_PROCESS)
+    ]
+
+
+def _is_unprotected(address: str) -> bool:
+    try:
+        with _client(address) as client:
+            return topology.has_unenforced_users(client)
+    except PyMongoError:
+        return False
+
+
+def _add_cluster(client: MongoClient[Document], status: Document) -> None:
+    for shard in topology.shards(client):
+        draining = {"draining": True} if shard.draining else {}
+        status["sets"].append(_group(shard, "shard") | {"shard": shard.name} | draining)
+    config = topology.config_servers(client)
     if config is not None:
-        status["sets"].append(_set_of(config, "config servers", "config", None))
+        status["sets"].append(_group(config, "config servers"))
+    catalog = topology.config_database(client)
     status["routers"] = [
         {"address": row["_id"], "up": int(row.get("up", 0))}
         for row in catalog["mongos"].find().sort("_id")
@@ -100,50 +109,23 @@ def _ask_router(client: MongoClient[Document], status: Document) -> None:
     status["chunks"] = _chunks(catalog)
 
 
-def _catalog(client: MongoClient[Document]) -> Database[Document]:
-    """Return the catalog, which any config server shows: their majority may be gone."""
-    from pymongo import ReadPreference
-
-    return client.get_database("config", read_preference=ReadPreference.SECONDARY_PREFERRED)
-
-
-def _config_servers(client: MongoClient[Document]) -> str | None:
-    from pymongo.errors import OperationFailure
-
-    try:
-        shards = client.admin.command("getShardMap")["map"]
-    except OperationFailure:
-        return None
-    found = shards.get("config")
-    return str(found) if found is not None else None
+def _group(group: topology.ServerGroup, role: str) -> Document:
+    address = group.addresses[0]
+    in_process = address.startswith(topology.IN_PROCESS)
+    if group.set_name and not in_process:
+        return _replica_set(group.set_name, role, group.addresses)
+    state = "PRIMARY" if in_process or _responds(address) else "unreachable"
+    members = [{"address": address, "role": state}]
+    return {"name": group.name, "role": role, "term": None, "members": members}
 
 
-def _set_of(host: str, role: str, name: str, draining: Any) -> Document:
-    set_name, slash, addresses = host.rpartition("/")
-    if not slash or addresses.startswith(_IN_PROCESS):
-        members: Document = {"address": addresses, "role": _single(addresses)}
-        found: Document = {"name": name, "role": role, "term": None, "members": [members]}
-    else:
-        found = replica_set(set_name, role, addresses.split(","))
-    if role == "shard":
-        found["shard"] = name
-    if draining:
-        found["draining"] = True
-    return found
-
-
-def _single(address: str) -> str:
-    """Return the role of a shard that is one server."""
-    from pymongo.errors import PyMongoError
-
-    if address.startswith(_IN_PROCESS):
-        return "PRIMARY"
+def _responds(address: str) -> bool:
     try:
         with _client(address) as client:
             client.admin.command("ping")
     except PyMongoError:
-        return "unreachable"
-    return "PRIMARY"
+        return False
+    return True
 
 
 def _chunks(catalog: Database[Document]) -> Document:
@@ -162,17 +144,15 @@ def _chunks(catalog: Database[Document]) -> Document:
     return counts
 
 
-def replica_set(name: str, role: str, addresses: list[str]) -> Document:
-    """Ask a set's members, the first that answers: roles, terms, lag."""
-    from pymongo.errors import PyMongoError
-
+def _replica_set(name: str, role: str, addresses: list[str]) -> Document:
+    """Describe a replica set as seen by the first member that responds."""
     reason = ""
     for address in dict.fromkeys(addresses):
         try:
             with _client(address) as client:
-                return _described(name, role, client.admin.command("replSetGetStatus"))
+                return _summarize(name, role, client.admin.command("replSetGetStatus"))
         except PyMongoError as error:
-            reason = _reason(error)
+            reason = error_summary(error)
     members = [
         {"address": address, "role": "unreachable", "reason": reason}
         for address in dict.fromkeys(addresses)
@@ -180,8 +160,8 @@ def replica_set(name: str, role: str, addresses: list[str]) -> Document:
     return {"name": name, "role": role, "term": None, "members": members}
 
 
-def _described(name: str, role: str, reply: Document) -> Document:
-    """Turn a `replSetGetStatus` into rows."""
+def _summarize(name: str, role: str, reply: Document) -> Document:
+    """Reduce a `replSetGetStatus` reply to the displayed fields."""
     newest = max(
         (
             row["optimeDate"]
@@ -205,29 +185,25 @@ def _described(name: str, role: str, reply: Document) -> Document:
     return {"name": name, "role": role, "term": int(reply["term"]), "members": members}
 
 
-@contextmanager
-def _client(address: str) -> Iterator[MongoClient[Document]]:
-    with direct_client(address, ASK_MS, socketTimeoutMS=5 * ASK_MS) as client:
-        yield client
+def _client(address: str) -> MongoClient[Document]:
+    return direct_client(address, _TIMEOUT_MS, socketTimeoutMS=5 * _TIMEOUT_MS)
 
 
-def _reason(error: Exception) -> str:
-    return str(error).split(", Timeout:", 1)[0].split(" (configured", 1)[0]
-
-
-# -- showing ---------------------------------------------------------------------------------------
+# -- rendering -------------------------------------------------------------------------------------
 
 
 def render(status: Document) -> str:
-    """Return the status as text of few lines."""
     lines = [f"PSDB {status['version']}, {status['kind']} at {status['address']}"]
+    if status.get("unprotected"):
+        lines += ["", f"WARNING: {access_warning.MESSAGE}."]
+        lines.append(f"  Affected servers: {', '.join(status['unprotected'])}")
     for replica in status["sets"]:
         lines += ["", _title(replica)]
         lines += [_member_line(member) for member in replica["members"]]
     if status.get("routers"):
         lines += ["", "routers"]
         lines += [
-            f"  {row['address']:<{_ADDRESS_COLUMNS}} up {_duration(row['up'])}"
+            f"  {row['address']:<{_ADDRESS_COLUMNS}} up {format_duration(row['up'])}"
             for row in status["routers"]
         ]
     if status.get("chunks"):
@@ -247,24 +223,16 @@ def _member_line(member: Document) -> str:
     if member["role"] != "PRIMARY" and "lagSeconds" in member:
         text += f" lag {member['lagSeconds']:g} s"
     if "uptimeSeconds" in member:
-        text += f"  up {_duration(member['uptimeSeconds'])}"
+        text += f"  up {format_duration(member['uptimeSeconds'])}"
     if "reason" in member:
         text += f" {member['reason']}"
     return text.rstrip()
 
 
-def _duration(seconds: int) -> str:
-    if seconds < 120:
-        return f"{seconds} s"
-    if seconds < 7200:
-        return f"{seconds // 60} min"
-    return f"{seconds // 3600} h"
-
-
 def _chunk_lines(status: Document) -> list[str]:
-    shards = [one["shard"] for one in status["sets"] if "shard" in one]
+    shards = [group["shard"] for group in status["sets"] if "shard" in group]
     rows = [
         (name, *(counts.get(shard, 0) for shard in shards))
         for name, counts in status["chunks"].items()
     ]
-    return columns(("chunks", *shards), rows, least=6)
+    return columns(("chunks", *shards), rows, min_width=6)

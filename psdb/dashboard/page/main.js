@@ -6,6 +6,7 @@ import {ask, h, LoginNeeded} from "./dom.js";
 
 const main = document.getElementById("main");
 const health = document.getElementById("health");
+const warning = document.getElementById("warning");
 const logout = document.getElementById("logout");
 const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
 
@@ -70,6 +71,14 @@ function judge(news) {
   else say("good", members.length === 1 ? "1 server, well" : `${members.length} servers, all well`);
 }
 
+function showWarning(servers) {
+  const text = `Users exist, but authentication is not enforced on ${servers.join(", ")}: `
+    + "any client has full access without a password. Restart with --auth.";
+  warning.hidden = !servers.length;
+  // Screen readers announce every change of an alert.
+  if (warning.textContent !== text) warning.textContent = text;
+}
+
 async function listen() {
   let after = 0;
   for (;;) {
@@ -79,6 +88,7 @@ async function listen() {
       logout.hidden = !news.user;
       cluster.update(news);
       if (news.sets) judge(news);
+      showWarning(news.unprotected || []);
     } catch (error) {
       if (error instanceof LoginNeeded) {
         failed(error);

@@ -9,8 +9,8 @@ from pymongo import MongoClient
 
 from psdb.cli.config_file import ConfigError, expanded
 from psdb.cli.options import parse
+from psdb.launch.child_arguments import command_line
 from psdb.launch.layout import Layout, Shape
-from psdb.launch.supervisor import command_line
 from support.servers import Server
 
 WHOLE = """
@@ -65,8 +65,8 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ("net: {port: [1]}", "net.port"),
         ("operationProfiling: {mode: 2}", "operationProfiling.mode"),
         ("nonsense: 1", "nonsense"),
-        ("a: [", "no valid YAML"),
-        ("- 1", "holds no options"),
+        ("a: [", "not valid YAML"),
+        ("- 1", "must contain a YAML mapping"),
     ],
 )
 def test_what_is_not_honoured_is_named(tmp_path: Path, text: str, named: str) -> None:

@@ -24,7 +24,7 @@ BAD = {
     "": "neither a key nor a list",
     "abcde": "has 5 characters",
     "a" * 1025: "has 1025 characters",
-    "abc-defgh": "characters that base64 has not",
+    "abc-defgh": "non-base64 characters",
     "abc: defgh": "neither a key nor a list",
     "- abcdefgh\n- [abcdefgh]\n": "neither a key nor a list",
     "- abcdefgh\n- abc\n": "has 3 characters",
@@ -71,5 +71,5 @@ def test_a_server_without_a_good_file_does_not_start(tmp_path: Path) -> None:
     server = Server(["shardsvr", "--dbpath", str(path), "--keyFile", str(tmp_path / "none")], path)
     with pytest.raises(AssertionError, match="ended with 1"):
         server.start()
-    assert "cannot take the key file" in server.log_text()
+    assert "cannot use the key file" in server.log_text()
     assert not path.exists()

@@ -56,7 +56,7 @@ def test_ports_stay_and_a_cluster_may_grow(tmp_path: Path) -> None:
     assert all(kept[process.name] == process.port for process in first.processes)
     assert len(set(kept.values())) == len(kept) == 8
     flags = "--shards 2 --replicas 3 --configsvrs 1 --routers 1"
-    with pytest.raises(ValueError, match=f"shard1-0, shard1-1, shard1-2 as well.*{flags}"):
+    with pytest.raises(ValueError, match=f"shard1-0, shard1-1, shard1-2: .*{flags}"):
         plan(tmp_path, Shape(shards=1, replicas=3))
 
 
@@ -86,7 +86,7 @@ def test_no_command_takes_a_folder_with_other_data_for_an_empty_one(
 
 def test_other_clusters_are_left_alone(tmp_path: Path) -> None:
     (tmp_path / "shard0" / "journal").mkdir(parents=True)
-    with pytest.raises(ValueError, match="one process"):
+    with pytest.raises(ValueError, match="single-process"):
         plan(tmp_path, Shape("rs0"))
     (tmp_path / "cluster.json").write_text('{"format": 2, "processes": []}')
     with pytest.raises(ValueError, match="format 2"):

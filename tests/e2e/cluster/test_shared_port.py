@@ -96,8 +96,8 @@ def test_what_a_lost_connection_had_open_ends(cluster):
     ("flags", "said"),
     [
         (["--routers", "2"], "is taken"),
-        ([], "needs routers"),
-        (["--replset", "a"], "needs routers"),
+        ([], "requires separate router"),
+        (["--replset", "a"], "requires separate router"),
     ],
 )
 def test_what_cannot_share_it(cluster, tmp_path, flags, said):

@@ -22,6 +22,7 @@ class Dashboard:
     def __enter__(self) -> Self:
         self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, text=True, cwd=ROOT)
         assert self._process.stdout is not None
+        self.pid = self._process.pid
         self.url = self._process.stdout.readline().removeprefix("Dashboard: ").strip()
         self.port = int(self.url.rpartition(":")[2].strip("/"))
         self.headers = {"Origin": self.url.rstrip("/"), "Content-Type": "application/json"}

@@ -74,8 +74,8 @@ def test_it_only_reads(dashboard: Dashboard, server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.guards.a.insert_one({"_id": 1})
         for stage in ('{$out: "b"}', '{$merge: "b"}'):
-            assert "only reads" in dashboard.ask("documents", **where, pipeline=f"[{stage}]")
-        assert "only reads" in dashboard.ask("stop", server="127.0.0.1:1", opid=1)
+            assert "read-only" in dashboard.ask("documents", **where, pipeline=f"[{stage}]")
+        assert "read-only" in dashboard.ask("stop", server="127.0.0.1:1", opid=1)
         assert client.guards.list_collection_names() == ["a"]
         with Dashboard(server.uri, "--allowWrites") as writing:
             assert writing.ask("documents", **where, pipeline='[{$out: "b"}]')["documents"] == []

@@ -18,9 +18,9 @@ NAME, SECRET = "MONGO_INITDB_ROOT_USERNAME", "MONGO_INITDB_ROOT_PASSWORD"
 def test_what_an_environment_names(tmp_path: Path) -> None:
     file = tmp_path / "secret"
     file.write_text("p w\n", encoding="utf-8")
-    assert first_user.named({}) is None
-    assert first_user.named({NAME: "ada", SECRET: "p"}) == ("ada", "p")
-    assert first_user.named({NAME: "ada", f"{SECRET}_FILE": str(file)}) == ("ada", "p w")
+    assert first_user.from_environment({}) is None
+    assert first_user.from_environment({NAME: "ada", SECRET: "p"}) == ("ada", "p")
+    assert first_user.from_environment({NAME: "ada", f"{SECRET}_FILE": str(file)}) == ("ada", "p w")
     for wrong in (
         {NAME: "ada"},
         {SECRET: "p"},
@@ -29,7 +29,7 @@ def test_what_an_environment_names(tmp_path: Path) -> None:
         {NAME: "ada", f"{SECRET}_FILE": str(tmp_path / "none")},
     ):
         with pytest.raises(ValueError, match="MONGO_INITDB"):
-            first_user.named(wrong)
+            first_user.from_environment(wrong)
 
 
 def a_set(dbpath: Path) -> Cluster:

@@ -34,6 +34,8 @@ PROCESS = {
     "lib/psdb_server/diagnostics/process_info.py",
     "psdb/launch/fork_server.py",
     "psdb/container/entrypoint.py",
+    "psdb/container/health.py",
+    "psdb/container/initdb.py",
     "psdb/container/user.py",
     "psdb/tools/ping.py",
     "psdb/launch/serve.py",
@@ -47,16 +49,17 @@ TESTS = {  # they hold up servers for the tests of others, in a folder that ends
     "psdb/testserver/run.py",
     "psdb/testserver/service.py",
 }
-DASHBOARD = {f"psdb/dashboard/{name}.py" for name in ("command", "server_watch", "visits", "watch")}
+DASHBOARD = {
+    f"psdb/dashboard/{name}.py"
+    for name in ("command", "server_monitor", "sessions", "cluster_monitor")
+}
 """It is no server of data: threads of its own ask the cluster, in real time."""
 SYNC = {
     f"psdb/sync/{name}.py"
     for name in ("command", "comparing", "following", "job", "running", "showing", "transfer")
 }
 """A client of two deployments, with threads and a folder of its own."""
-CLIENTS = (
-    {"psdb/tools/initiate.py", "psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
-)
+CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a program of its own
 """Programs that ask running servers from outside: they wait in real time."""
 BANNED_CALLS = {
@@ -88,7 +91,7 @@ BANNED_IMPORTS = {
     | SCRIPTS
     | SYNC
     | TESTS
-    | {"psdb/launch/first_user.py", "psdb/cli/options.py"},
+    | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},
     "secrets": REAL_WORLD | SYNC,
@@ -96,9 +99,7 @@ BANNED_IMPORTS = {
     "socket": REAL_WORLD | PROCESS | TESTS,
     "subprocess": PROCESS | TESTS | {"lib/psdb_world/javascript.py"},
     "tempfile": TESTS,
-    "threading": (
-        REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/entrypoint.py"}
-    ),
+    "threading": (REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/initdb.py"}),
     "time": REAL_WORLD | CLIENTS | SCRIPTS,
     "uuid": set(),
 }

@@ -33,6 +33,7 @@ KEPT = {
     "close_connection",
     "daemon_threads",
     "do_GET",
+    "do_HEAD",
     "do_POST",
     "log_message",
     "protocol_version",

@@ -1,7 +1,7 @@
-"""One server, looked at every second on a thread of its own: a server that hangs holds up no other.
+"""Polling of one server, on its own thread so that a hung server does not delay the others.
 
-What it did since the last look follows from the counters of `serverStatus`; slow operations are in
-its log. The dashboard's own commands count as nothing.
+Operation rates are derived from `serverStatus` counters, and slow operations are read from the
+server's log. The dashboard's own commands are excluded from both.
 """
 
 from __future__ import annotations
@@ -21,22 +21,27 @@ from pymongo.monitoring import (
     CommandSucceededEvent,
 )
 
+from psdb.cli.messages import error_summary
+from psdb.tools import topology
 from psdb_base.errors import Code
 from psdb_base.values import Document
 
 APP_NAME: Final = "psdb dashboard"
-LOOK_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 SLOW_KEPT: Final = 200
-_ANSWER_MS: Final = 1500
+_CONNECT_MS: Final = 1500
 _STATUS_MS: Final = 10_000
+_ACCESS_CHECK_EVERY: Final = 10
 _LOG_EVERY: Final = 5
-"""An idle server's log is read each fifth time only: it is the dearest part."""
+"""Reading the log is the most expensive step, so an idle server's is read every fifth poll."""
 KINDS: Final = ("insert", "query", "update", "delete", "getmore")
 _MONITORING: Final = frozenset(
     {
         "buildInfo",
+        "connectionStatus",
         "currentOp",
         "endSessions",
+        "getCmdLineOpts",
         "getLog",
         "getShardMap",
         "hello",
@@ -49,6 +54,7 @@ _MONITORING: Final = frozenset(
         "saslContinue",
         "saslStart",
         "serverStatus",
+        "usersInfo",
     }
 )
 _COUNTED: Final = _MONITORING | {
@@ -60,24 +66,23 @@ _COUNTED: Final = _MONITORING | {
     "insert",
     "update",
 }
-_SLOW: Final = '"id":51803,'
+_SLOW_QUERY_ID: Final = '"id":51803,'
 
 
-class OwnReads(CommandListener):
-    """Counts what the dashboard reads to know the cluster, which is no load of users."""
+class OwnReadCounter(CommandListener):
+    """Counts the dashboard's own catalog reads, so that they can be subtracted from the load."""
 
     def __init__(self) -> None:
         self._counts: dict[str, Counter[str]] = {}
 
     def of(self, address: str) -> dict[str, int]:
-        """Return what was read through a server, in the words of its counters."""
+        """Return the reads sent to a server, keyed like the result of `counts_of`."""
         return dict(self._counts.get(address, {}))
 
     def started(self, event: CommandStartedEvent) -> None:
-        """Wait for the end, which tells how long it took."""
+        """Do nothing: the duration is known only when the command ends."""
 
     def succeeded(self, event: CommandSucceededEvent | CommandFailedEvent) -> None:
-        """Count a read."""
         if event.command_name in ("find", "getMore"):
             host, port = event.connection_id
             counts = self._counts.setdefault(f"{host}:{port}", Counter())
@@ -90,28 +95,27 @@ class OwnReads(CommandListener):
             )
 
     def failed(self, event: CommandFailedEvent) -> None:
-        """Count it all the same."""
         self.succeeded(event)
 
 
-class ServerWatch:
-    """What one server says of itself.
+class ServerMonitor:
+    """The latest known state of one server.
 
     Attributes:
-        address: Where it is asked.
-        state: Its row on the page: role, uptime, memory, connections, or the reason why not.
-        hello: Its last `hello`, {} before the first.
-        name: What it calls itself, which may be another name for the same address.
-        rates: Operations a second by kind, and microseconds and number of reads and writes.
-        slow: Its slow operations, the latest last.
-        operations: What runs there; None where nobody wants to know.
-        locked: Whether it asks for a login.
-        looked: Set once it has answered, or has not.
-        answered: When it last did.
-
+        address: The address that is polled.
+        state: The row on the page: role, uptime, memory and connections, or the failure reason.
+        hello: The last `hello` response; empty before the first.
+        name: The host name that the server reports, which may differ from `address`.
+        rates: Per-second rates of the counters that `counts_of` returns.
+        slow: Recent slow operations, oldest first.
+        operations: Running operations, or None if they are not being collected.
+        requires_login: Whether the server denied access to the last poll.
+        unprotected: Whether the server has users but does not require authentication.
+        polled: Set when the first poll has succeeded or failed.
+        last_response: The monotonic time of the last response.
     """
 
-    def __init__(self, address: str, login: Document, own: OwnReads) -> None:
+    def __init__(self, address: str, login: Document, own_reads: OwnReadCounter) -> None:
         self.address = address
         self.state: Document = {"address": address, "role": "CONNECTING"}
         self.hello: Document = {}
@@ -119,20 +123,20 @@ class ServerWatch:
         self.rates: dict[str, float] = {}
         self.slow: deque[Document] = deque(maxlen=SLOW_KEPT)
         self.operations: list[Document] | None = None
-        self.locked = False
-        self.looked = threading.Event()
-        self.answered = time.monotonic()
+        self.requires_login = False
+        self.unprotected = False
+        self.polled = threading.Event()
+        self.last_response = time.monotonic()
         self._login = login
-        self._own = own
-        self._seen: tuple[float, dict[str, float]] | None = None
+        self._own_reads = own_reads
+        self._previous: tuple[float, dict[str, float]] | None = None
         self._uptime = 0
         self._last_line = ""
-        self._looks = 0
+        self._polls = 0
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name=f"watch {address}", daemon=True).start()
 
     def stop(self) -> None:
-        """Look no more."""
         self._stopping.set()
 
     def _run(self) -> None:
@@ -140,8 +144,8 @@ class ServerWatch:
             f"mongodb://{self.address}/",
             directConnection=True,
             appname=APP_NAME,
-            serverSelectionTimeoutMS=_ANSWER_MS,
-            connectTimeoutMS=_ANSWER_MS,
+            serverSelectionTimeoutMS=_CONNECT_MS,
+            connectTimeoutMS=_CONNECT_MS,
             socketTimeoutMS=_STATUS_MS,
             heartbeatFrequencyMS=_STATUS_MS,
             maxPoolSize=2,
@@ -150,30 +154,30 @@ class ServerWatch:
         )
         with client:
             while not self._stopping.is_set():
-                began = time.monotonic()
+                started = time.monotonic()
                 try:
-                    self._look(client)
+                    self._poll(client)
                 except PyMongoError as error:
                     self._failed(error)
-                self.looked.set()
-                self._stopping.wait(max(0.1, LOOK_SECONDS - (time.monotonic() - began)))
+                self.polled.set()
+                self._stopping.wait(max(0.1, POLL_SECONDS - (time.monotonic() - started)))
 
     def _failed(self, error: PyMongoError) -> None:
         if isinstance(error, OperationFailure) and error.code in _NOT_ALLOWED:
-            self.locked = True
-            self.answered = time.monotonic()
+            self.requires_login, self.unprotected = True, False
+            self.last_response = time.monotonic()
             self.state = {**self.state, "role": role_of(self.hello)}
             return
-        reason = str(error).split(", Timeout:", 1)[0].split(" (configured", 1)[0]
+        reason = error_summary(error)
         self.state = {"address": self.address, "role": "DOWN", "reason": reason}
-        self.rates, self._seen, self.operations = {}, None, self.operations and []
+        self.rates, self._previous, self.operations = {}, None, self.operations and []
 
-    def _look(self, client: MongoClient[Document]) -> None:
+    def _poll(self, client: MongoClient[Document]) -> None:
         hello = client.admin.command("hello")
         self.hello = hello
         status = client.admin.command("serverStatus")
         now = time.monotonic()
-        self.locked = False
+        self.requires_login = False
         self.name = status["host"]
         self.state = {
             "address": self.address,
@@ -184,45 +188,49 @@ class ServerWatch:
         }
         counts = counts_of(status)
         uptime = status["uptimeMillis"]
-        for name, count in self._own.of(self.address).items():
+        for name, count in self._own_reads.of(self.address).items():
             counts[name] -= count
         busy = True
-        if self._seen is not None:
-            then, before = self._seen
-            if uptime < self._uptime:  # it has begun anew
+        if self._previous is not None:
+            then, before = self._previous
+            if uptime < self._uptime:  # the server restarted, which reset its counters
                 before = dict.fromkeys(counts, 0.0)
             self.rates = rates_of(before, counts, now - then)
-            busy = any(before[name] != counts[name] for name in _TIMES)
-        self._seen, self._uptime = (now, counts), uptime
-        self._looks += 1
-        if busy or self._looks % _LOG_EVERY == 0:
+            busy = any(before[name] != counts[name] for name in _LATENCIES)
+        self._previous, self._uptime = (now, counts), uptime
+        if self._polls % _ACCESS_CHECK_EVERY == 0:
+            self.unprotected = topology.has_unenforced_users(client)
+        self._polls += 1
+        if busy or self._polls % _LOG_EVERY == 0:
             self._read_log(client)
         if self.operations is not None:
             rows = client.admin.command("currentOp")["inprog"]
-            self.operations = [shown(row, self.address) for row in rows if is_shown(row)]
-        self.answered = now
+            self.operations = [
+                operation_row(row, self.address) for row in rows if is_user_operation(row)
+            ]
+        self.last_response = now
 
     def _read_log(self, client: MongoClient[Document]) -> None:
         lines = client.admin.command("getLog", "global")["log"]
-        found = []
+        slow_lines = []
         for line in reversed(lines):
             if line == self._last_line:
                 break
-            if _SLOW in line:
-                found.append(line)
+            if _SLOW_QUERY_ID in line:
+                slow_lines.append(line)
         if lines:
             self._last_line = lines[-1]
-        rows = [slow_row(json.loads(line), self.address) for line in reversed(found)]
-        self.slow.extend(row for row in rows if is_users(row["command"]))
+        rows = [slow_row(json.loads(line), self.address) for line in reversed(slow_lines)]
+        self.slow.extend(row for row in rows if is_user_command(row["command"]))
 
 
 _NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)
-_TIMES: Final = ("readMicros", "writeMicros")
+_LATENCIES: Final = ("readMicros", "writeMicros")
 
 
 def role_of(hello: Document) -> str:
-    """Return what a server is, in the words of `rs.status()`."""
-    if hello.get("msg") == "isdbgrid":
+    """Return a server's role, using the state names of `rs.status()`."""
+    if topology.is_router(hello):
         return "ROUTER"
     if "setName" not in hello:
         return "STANDALONE" if not hello.get("isreplicaset") else "NOT INITIATED"
@@ -232,7 +240,7 @@ def role_of(hello: Document) -> str:
 
 
 def counts_of(status: Document) -> dict[str, float]:
-    """Return the counters that the charts are made of."""
+    """Extract the charted counters from a `serverStatus` reply."""
     counts = {kind: float(status["opcounters"][kind]) for kind in KINDS}
     commands = status.get("metrics", {}).get("commands", {})
     counts["command"] = float(
@@ -250,12 +258,12 @@ def counts_of(status: Document) -> dict[str, float]:
 
 
 def rates_of(before: dict[str, float], after: dict[str, float], seconds: float) -> dict[str, float]:
-    """Return what happened a second."""
+    """Return the increase of each counter per second."""
     return {name: max(0.0, count - before[name]) / seconds for name, count in after.items()}
 
 
 def slow_row(line: Document, address: str) -> Document:
-    """Return a line `Slow query` as the page shows it."""
+    """Convert a "Slow query" log entry to a table row."""
     attr: dict[str, Any] = line["attr"]
     command = attr.get("command", "")
     return {
@@ -272,22 +280,22 @@ def slow_row(line: Document, address: str) -> Document:
     }
 
 
-def is_shown(row: Document) -> bool:
-    """Tell whether an operation is a user's: not this page's, and not how servers keep in touch."""
+def is_user_operation(row: Document) -> bool:
+    """Return whether a `currentOp` entry is an active operation of an application."""
     command = row.get("command") or {}
     name = next(iter(command), "")
     if not name or not row.get("active") or row.get("appName") == APP_NAME:
         return False
-    return is_users(name) and not (name == "aggregate" and command[name] == 1)
+    return is_user_command(name) and not (name == "aggregate" and command[name] == 1)
 
 
-def is_users(command: str) -> bool:
-    """Tell whether a command is none by which servers, and who watches them, keep in touch."""
+def is_user_command(command: str) -> bool:
+    """Return whether a command is neither internal nor used for monitoring."""
     return command not in _MONITORING and not command.startswith("_")
 
 
-def shown(row: Document, address: str) -> Document:
-    """Return an operation as the page shows it."""
+def operation_row(row: Document, address: str) -> Document:
+    """Convert a `currentOp` entry to a table row."""
     command = {
         name: value
         for name, value in row["command"].items()

@@ -1,0 +1,82 @@
+"""Command lines of the servers that `psdb up` and the container's initialization start."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Final
+
+from psdb.cli import tls_options
+from psdb.cli.server_options import STORAGE_FLAGS
+from psdb.launch import data_directory
+from psdb.launch.layout import Layout, Process
+
+_LOCALHOST_EXCEPTION: Final = "enableLocalhostAuthBypass"
+
+
+def command_line(options: argparse.Namespace, layout: Layout, process: Process) -> list[str]:
+    """Return the arguments of one process of the cluster that `psdb up` runs with `options`."""
+    arguments = [process.role, "--port", str(process.port), "--supervised"]
+    arguments += ["--logpath", str(layout.log(process))]
+    arguments += ["--bind_ip_all"] if options.bind_ip_all else ["--bind_ip", options.bind_ip]
+    arguments += value_flags(options, "keyFile") + tls_options.arguments_of(options)
+    arguments += _switches(options, "auth", "transitionToAuth")
+    if options.auth and not _needs_localhost_exception(options, layout, process):
+        # This precedes the user's parameters, so that an explicit value overrides it.
+        arguments += ["--setParameter", f"{_LOCALHOST_EXCEPTION}=false"]
+    arguments += tuning_flags(options)
+    if options.metricsPort is not None:
+        arguments += ["--metricsPort", str(options.metricsPort + layout.processes.index(process))]
+    if process.role == "router":
+        arguments += value_flags(options, "sharedPort")
+        return [*arguments, "--configdb", layout.set_address("config")]
+    arguments += value_flags(options, *STORAGE_FLAGS)
+    return [
+        *arguments,
+        "--replSet",
+        process.replica_set,
+        "--dbpath",
+        str(layout.directory(process)),
+    ]
+
+
+def _needs_localhost_exception(
+    options: argparse.Namespace, layout: Layout, process: Process
+) -> bool:
+    """Return whether a client may have to create the first user on this server.
+
+    The exception ends by itself only on a server that can see a user. Shards never see the
+    cluster's users, and an empty member sees none until it has synchronized, so they start without
+    it. The supervisor does not need it, because it authenticates with the cluster key.
+    """
+    if options.first_user is not None:
+        return False
+    if layout.of_role("router"):
+        return process.role == "router"
+    existing = [
+        member for member in layout.processes if data_directory.has_data(layout.directory(member))
+    ]
+    return not existing or process in existing
+
+
+def tuning_flags(options: argparse.Namespace) -> list[str]:
+    """Return the flags that affect neither a server's address, its data nor its security."""
+    flags = ["-v"] * options.verbose + _switches(options, "noscripting", "quiet", "faults")
+    flags += value_flags(
+        options, "networkMessageCompressors", "maxConns", "slowms", "slowOpSampleRate"
+    )
+    for name, value in sorted((options.parameters or {}).items()):
+        flags += ["--setParameter", f"{name}={value}"]
+    return flags
+
+
+def value_flags(options: argparse.Namespace, *names: str) -> list[str]:
+    """Return `--name value` for each of the named options that is set."""
+    flags = []
+    for name in names:
+        if getattr(options, name) is not None:
+            flags += [f"--{name}", str(getattr(options, name))]
+    return flags
+
+
+def _switches(options: argparse.Namespace, *names: str) -> list[str]:
+    return [f"--{name}" for name in names if getattr(options, name)]

@@ -1,0 +1,64 @@
+"""Topology discovery through PyMongo, shared by `psdb status` and the dashboard."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from pymongo import MongoClient, ReadPreference
+from pymongo.database import Database
+from pymongo.errors import OperationFailure
+
+from psdb_base.values import Document
+
+IN_PROCESS: Final = "in-process:"
+"""The address prefix of a server that runs inside the router's process."""
+
+
+class ServerGroup(NamedTuple):
+    """A shard or the config servers. `set_name` is empty for a standalone server."""
+
+    name: str
+    set_name: str
+    addresses: list[str]
+    draining: bool = False
+
+
+def is_router(hello: Document) -> bool:
+    return hello.get("msg") == "isdbgrid"
+
+
+def config_database(client: MongoClient[Document]) -> Database[Document]:
+    """Return the `config` database, readable even while the config servers have no primary."""
+    return client.get_database("config", read_preference=ReadPreference.SECONDARY_PREFERRED)
+
+
+def shards(client: MongoClient[Document]) -> list[ServerGroup]:
+    return [
+        _group(shard["_id"], shard["host"], draining=bool(shard.get("draining")))
+        for shard in config_database(client)["shards"].find().sort("_id")
+    ]
+
+
+def config_servers(client: MongoClient[Document]) -> ServerGroup | None:
+    """Return the config servers, or None if the user may not run `getShardMap`."""
+    try:
+        host = client.admin.command("getShardMap")["map"].get("config")
+    except OperationFailure:
+        return None
+    return None if host is None else _group("config", host)
+
+
+def _group(name: str, host: str, *, draining: bool = False) -> ServerGroup:
+    set_name, _, addresses = host.rpartition("/")
+    return ServerGroup(name, set_name, addresses.split(","), draining)
+
+
+def has_unenforced_users(client: MongoClient[Document]) -> bool:
+    """Return whether the server has users but does not require clients to authenticate."""
+    try:
+        security = client.admin.command("getCmdLineOpts")["parsed"].get("security", {})
+        if security.get("authorization") == "enabled":
+            return False
+        return bool(client.admin.command("usersInfo", {"forAllDBs": True})["users"])
+    except OperationFailure:  # access was denied, or the server cannot read its users now
+        return False

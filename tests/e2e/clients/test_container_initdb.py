@@ -1,0 +1,201 @@
+"""The container's root user, init scripts, configuration file and health check, for every role."""
+
+from __future__ import annotations
+
+import contextvars
+import os
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from pymongo import MongoClient
+from pymongo.errors import OperationFailure
+
+from psdb.cli import main as psdb
+from psdb.cli.options import parse
+from psdb.container import command_lines, health
+from psdb.container.command_lines import as_psdb, dbpath_of
+from psdb.container.entrypoint import main
+from psdb.launch.key_file import write_key
+from support.certificates import Authority
+from support.replication_kit import free_ports
+from support.servers import Server
+from support.waiting import wait_until
+
+ROOT = {"username": "root", "password": "secret"}
+
+
+@pytest.fixture
+def key(tmp_path: Path) -> str:
+    write_key(tmp_path / "key", os.urandom)
+    return str(tmp_path / "key")
+
+
+@pytest.fixture
+def root_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", ROOT["username"])
+    monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", ROOT["password"])
+
+
+def container(dbpath: Path, *flags: str, script: str = "") -> Server:
+    """Run the entry point on a new volume, and return the server that it would execute."""
+    (dbpath / "lost+found").mkdir(parents=True)
+    scripts = dbpath.with_suffix(".initdb")
+    scripts.mkdir()
+    if script:
+        (scripts / "init.js").write_text(script, encoding="utf-8")
+    (port,) = free_ports(1)
+    arguments = ["mongod", "--bind_ip", "127.0.0.1", "--port", str(port), "--dbpath", str(dbpath)]
+    started: list[list[str]] = []
+    assert main([*arguments, *flags], scripts, lambda _, argv: started.append(argv)) == 0
+    return Server(started[0][1:], dbpath, port)
+
+
+def connect(server: Server, **login: str) -> MongoClient:
+    return MongoClient(server.uri, directConnection=True, **login)
+
+
+def second_member_votes(client: MongoClient) -> bool:
+    return client.admin.command("replSetGetStatus")["votingMembersCount"] == 2
+
+
+def assert_protected(server: Server) -> None:
+    with connect(server) as anonymous:
+        for command in (
+            {"insert": "c", "documents": [{}]},
+            {"createUser": "x", "pwd": "x", "roles": []},
+        ):
+            with pytest.raises(OperationFailure) as denied:
+                anonymous.admin.command(command)
+            assert denied.value.code == 13
+
+
+@pytest.mark.usefixtures("root_user")
+@pytest.mark.parametrize("role", ["", "--shardsvr", "--configsvr"])
+def test_members_with_the_same_initialization_form_a_set(
+    tmp_path: Path, key: str, role: str
+) -> None:
+    flags = [*role.split(), "--replSet", "rs0", "--keyFile", key]
+    servers = [
+        container(tmp_path / name, *flags, script=f"db.seed.insertOne({{_id: '{name}'}})")
+        for name in "ab"
+    ]
+    with ExitStack() as stack:
+        for server in servers:
+            assert_protected(stack.enter_context(server))
+        first = stack.enter_context(connect(servers[0], **ROOT))
+        members = [{"_id": n, "host": f"127.0.0.1:{s.port}"} for n, s in enumerate(servers)]
+        config = {"_id": "rs0", "members": members, "configsvr": role == "--configsvr"}
+        first.admin.command("replSetInitiate", config)
+        wait_until(lambda: first.admin.command("hello")["isWritablePrimary"], "a primary")
+        wait_until(lambda: second_member_votes(first), "the second member votes")
+        first.test.command("insert", "seed", documents=[{"_id": "z"}], writeConcern={"w": 2})
+        # As in MongoDB, the initiating member's data replaces that of the others.
+        for restart in (False, True):
+            if restart:
+                servers[1].kill()
+                servers[1].start()
+            with connect(servers[1], **ROOT) as second:
+                wait_until(lambda: second.test.seed.distinct("_id") == ["a", "z"], "the data")
+            assert_protected(servers[1])
+
+
+def test_data_written_after_initialization_is_never_discarded(tmp_path: Path, key: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MONGO_INITDB_ROOT_USERNAME", ROOT["username"])
+        patch.setenv("MONGO_INITDB_ROOT_PASSWORD", ROOT["password"])
+        used = container(tmp_path / "used", "--replSet", "rs0", "--keyFile", key)
+    with (
+        Server(["shardsvr", "--dbpath", str(used.dbpath)], used.dbpath) as standalone,
+        connect(standalone) as client,
+    ):
+        client.test.c.insert_one({})
+    new = container(tmp_path / "new", "--replSet", "rs0", "--keyFile", key)
+    with used, new, connect(new) as client:
+        members = [{"_id": n, "host": f"127.0.0.1:{s.port}"} for n, s in enumerate((new, used))]
+        with pytest.raises(OperationFailure, match="has data already"):
+            client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
+
+
+def test_a_script_initiates_the_set_when_there_is_no_root_user(tmp_path: Path) -> None:
+    server = container(tmp_path / "data", "--replSet", "rs0", script="rs.initiate({})")
+    with server, connect(server) as client:
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], "a primary")
+
+
+@pytest.mark.usefixtures("root_user")
+def test_a_router_enforces_authentication_and_reports_what_it_skips(
+    tmp_path: Path, key: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    started: list[list[str]] = []
+    router = ["psdb", "router", "--configdb", "c/127.0.0.1:1"]
+    assert (
+        main([*router, "--keyFile", key], tmp_path / "none", lambda _, argv: started.append(argv))
+        == 0
+    )
+    assert parse(started[0][1:]).auth
+    assert "creates no user and runs no init scripts" in capsys.readouterr().err
+    with pytest.raises(SystemExit, match="2"):
+        main(router, tmp_path / "none", lambda *_: pytest.fail("it started without a key"))
+
+
+@pytest.mark.parametrize(("line", "auth"), [
+    ("mongod --keyFile k", True), ("--replSet rs0 --keyFile=k", True),
+    ("mongos --configdb c/h:1 --keyFile k", True),
+    ("mongod --keyFile k --transitionToAuth", False), ("psdb shardsvr --keyFile k", False),
+])  # fmt: skip
+def test_a_key_file_implies_authentication_for_mongod_and_mongos(line: str, auth: bool) -> None:
+    assert parse(as_psdb(line.split())[1:]).auth is auth
+
+
+@pytest.mark.parametrize(("text", "expected"), [
+    ("{net: {bindIp: 127.0.0.1}, storage: {dbPath: /x}}", ("up", False, "/x", 27017)),
+    ("{replication: {replSetName: rs0}}", ("shardsvr", True, "/data/db", 27017)),
+    ("{sharding: {clusterRole: shardsvr}, net: {port: 5}}", ("shardsvr", True, "/data/db", 5)),
+    ("{sharding: {clusterRole: configsvr}}", ("configsvr", True, "/data/configdb", 27019)),
+])  # fmt: skip
+def test_the_configuration_file_overrides_the_defaults(
+    tmp_path: Path, text: str, expected: tuple
+) -> None:
+    (tmp_path / "mongod.conf").write_text(text, encoding="utf-8")
+    arguments = as_psdb(["--config", str(tmp_path / "mongod.conf")])
+    options = parse(arguments[1:])
+    assert (options.command, options.bind_ip_all, options.dbpath, options.port) == expected
+    assert dbpath_of(arguments) == Path(options.dbpath)
+
+
+def test_volumes_of_earlier_releases_still_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = tmp_path / "db", tmp_path / "configdb"
+    monkeypatch.setattr(command_lines, "DATA", old)
+    monkeypatch.setattr(command_lines, "CONFIG_DATA", new)
+    assert dbpath_of(as_psdb(["--configsvr"])) == new
+    (old / "journal").mkdir(parents=True)
+    assert dbpath_of(as_psdb(["--configsvr"])) == old
+    (new / "journal").mkdir(parents=True)
+    assert dbpath_of(as_psdb(["--configsvr"])) == new
+    (old / "cluster.json").touch()
+    (tmp_path / "conf").write_text("replication: {replSetName: rs0}", encoding="utf-8")
+    assert as_psdb(["-f", str(tmp_path / "conf")])[1] == "up"
+
+
+def test_the_health_check_follows_port_and_tls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PSDB_HEALTHCHECK_FILE", str(tmp_path / "health.json"))
+    monkeypatch.setattr("psdb.container.health.psdb", run_isolated)
+    authority = Authority.new(tmp_path)
+    tls = ["--tlsMode", "requireTLS", "--tlsCAFile", authority.file]
+    tls += ["--tlsCertificateKeyFile", authority.issue("server", unit="servers")]
+    server = container(tmp_path / "data", "--shardsvr", *tls, script="db.c.insertOne({})")
+    assert health.check() == 1
+    with server:
+        assert health.check() == 0
+        health.record(None)
+        assert health.check() == 1
+
+
+def run_isolated(arguments: list[str]) -> int:
+    """Run a tool without leaving its TLS settings behind for other tests."""
+    return contextvars.copy_context().run(psdb, arguments)
