@@ -13,10 +13,10 @@ from typing import Final, TypeVar
 from msgspec import Struct, field
 
 from psdb.cli.options import parse
+from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import ClusterBootstrap, NotFormedError
 from psdb.launch.fork_server import Child, ForkServer
 from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
-from psdb.launch.supervisor import command_line
 from psdb.testserver.ports import Ports
 from psdb_base.addresses import split_address
 from psdb_base.errors import MongoError

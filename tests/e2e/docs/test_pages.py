@@ -131,7 +131,7 @@ def test_error_names_match_their_codes() -> None:
 
 
 def test_defaults_are_the_codes_own() -> None:
-    from psdb.cli.options import DEFAULT_PORTS
+    from psdb.cli.server_options import DEFAULT_PORTS
     from psdb_store.options import StoreOptions
 
     for port in DEFAULT_PORTS.values():
