@@ -69,7 +69,7 @@ class Index:
         key_fields: The top-level fields that the keys depend on; None means any field.
         finished: Opens when the build ends, successfully or not.
         stopped: The error that aborts the build, if any.
-        ref_count: Number of commands that created the index or were told that it exists.
+        ref_count: Number of commands that created the index or found that it already exists.
     """
 
     def __init__(

@@ -165,9 +165,10 @@ class MvccStore:
     def open_view(self, at: int) -> ReadView:
         """Open a read view. Raises SnapshotTooOld (239) if `at` is older than the horizon."""
         if at < self.horizon:
+            time = time_of(at)
             raise MongoError(
                 Code.SNAPSHOT_TOO_OLD,
-                f"Read timestamp {time_of(at)} is older than the oldest available timestamp.",
+                f"Read timestamp {time} is older than the oldest available timestamp.",
             )
         view = ReadView(self, at)
         self._views[id(view)] = view

@@ -25,7 +25,7 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
     ),
     "what says how far the log is committed is ahead of the log after a power cut": (
         "what is committed is applied before the own disk has it",
-        "unit/store/test_damage.py::test_a_manifest_ahead_of_the_log_is_refused",
+        "unit/store/test_corruption.py::test_a_manifest_ahead_of_the_log_is_refused",
     ),
     "an answer before the log is synced, on a single member": (
         "a leader counts its own entries before its disk has them",
@@ -43,8 +43,8 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "unit/store/test_crash.py::test_power_cuts",
     ),
     "a torn tail is taken for damage, or damage for a torn tail": (
-        "unit/store/test_damage.py::test_every_cut_recovers_a_prefix",
-        "unit/store/test_damage.py::test_every_flipped_bit_is_refused_or_cut",
+        "unit/store/test_corruption.py::test_every_cut_recovers_a_prefix",
+        "unit/store/test_corruption.py::test_every_flipped_bit_is_refused_or_cut",
     ),
     "a read on a leader that has committed nothing in its term, or by a lease": (
         "a read is answered before an entry of the term is committed",
