@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_configsvr.server import ConfigServer
+from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
@@ -55,10 +56,9 @@ class LocalCluster:
     def make_router(self, world: World, options: Document) -> Router:
         """Create a router for this cluster."""
         world = replace(world, log=world.log.bind(service="R"))
-        router = Router(world, options, self._connect(CONFIG_IN_PROCESS), self._connect)
+        config = self._connect(CONFIG_IN_PROCESS)
         # With a shared clock, in-process messages need not gossip the cluster time.
-        router.clock = self.config.clock
-        return router
+        return Router(world, ROUTER_COMMANDS, options, config, self._connect, self.config.clock)
 
     def _connection_id(self) -> int:
         self._last_connection_id += 1

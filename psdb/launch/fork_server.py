@@ -42,7 +42,7 @@ EXECS = sys.platform == "darwin"
 _LINE_BYTES: Final = 65536
 _MODULES: Final = {
     "configsvr": ("psdb_configsvr.server", "psdb_shardsvr.commands.table"),
-    "router": ("psdb_router.server", "psdb_router.servers.replica_set"),
+    "router": ("psdb_router.commands.table", "psdb_router.servers.replica_set"),
     "shardsvr": ("psdb_shardsvr.commands.table", "psdb_shardsvr.member"),
 }
 

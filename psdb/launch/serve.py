@@ -249,10 +249,13 @@ def _create_servers(world: World, options: argparse.Namespace, document: Documen
             node.store_options = store_options(options)
         return _Servers([cluster.router, *cluster.members], cluster.start, cluster.stop)
     if options.command == "router":
+        from psdb_router.commands.table import ROUTER_COMMANDS
         from psdb_router.server import Router
 
         config = connect_over_network(world, options.configdb)
-        router = Router(world, document, config, lambda host: connect_over_network(world, host))
+        router = Router(
+            world, ROUTER_COMMANDS, document, config, lambda host: connect_over_network(world, host)
+        )
         return _Servers([router], router.start, router.stop)
     if options.command == "configsvr":
         from psdb_configsvr.server import ConfigServer

@@ -8,59 +8,70 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
 
 from psdb_base.errors import MongoError
+from psdb_router.cursors import CursorDirectory
+from psdb_router.transactions.sessions import RoutedTransaction, RoutedTransactions
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT
 
-if TYPE_CHECKING:
-    from psdb_router.server import Router
-    from psdb_router.transactions.sessions import RoutedTransaction
+RELEASE_SECONDS: Final = 1.0
+
+
+@dataclass(slots=True)
+class _Pinned:
+    """The open cursors (id to namespace) and the latest transaction of one connection."""
+
+    cursors: dict[int, str] = field(default_factory=dict)
+    transaction: RoutedTransaction | None = None
 
 
 class Pins:
-    """The cursors, and the latest transaction, of one connection."""
+    """Tracks the resources of load-balanced connections and releases them on disconnect."""
 
-    def __init__(self, router: Router) -> None:
-        self.transaction: RoutedTransaction | None = None
-        self._router = router
-        self._cursors: dict[int, str] = {}
+    def __init__(self, cursors: CursorDirectory, transactions: RoutedTransactions) -> None:
+        self._cursors = cursors
+        self._transactions = transactions
+        self._releases: list[asyncio.Task[None]] = []
 
-    @classmethod
-    def of(cls, router: Router, connection: Connection) -> Pins:
-        """Return those of a connection."""
-        pins: Pins | None = connection.state.get("pins")
-        if pins is None:
-            pins = connection.state["pins"] = cls(router)
-            connection.on_lost = pins.release
-        return pins
+    def pin_cursor(self, connection: Connection, reply: bytes) -> None:
+        """Pin the cursor that a reply opens, if any, and forget those that have closed."""
+        pinned, cursor = self._pinned(connection), read_cursor(reply[BODY_AT:])
+        if cursor is not None and cursor[0] and cursor[0] not in pinned.cursors:
+            pinned.cursors = dict([*self._still_open(pinned), cursor])
 
-    def note(self, reply: bytes) -> None:
-        """Keep the cursor that a reply opens, and forget those that have ended."""
-        cursor = read_cursor(reply[BODY_AT:])
-        if cursor is not None and cursor[0] and cursor[0] not in self._cursors:
-            self._cursors = dict([*self._still_open(), cursor])
+    def pin_transaction(self, connection: Connection, transaction: RoutedTransaction) -> None:
+        self._pinned(connection).transaction = transaction
 
-    def _still_open(self) -> list[tuple[int, str]]:
-        router = self._router
-        return [
-            (cursor_id, ns)
-            for cursor_id, ns in self._cursors.items()
-            if cursor_id in router.cursors.open or router.owners.owner(cursor_id) is not None
-        ]
+    async def drain(self) -> None:
+        """Wait briefly for the releases in progress."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RELEASE_SECONDS):
+                await asyncio.gather(*self._releases)
 
-    def release(self) -> None:
-        """End them all."""
-        task = asyncio.get_running_loop().create_task(self._end())
-        self._router.releases.append(task)
-        task.add_done_callback(self._router.releases.remove)
+    def _pinned(self, connection: Connection) -> _Pinned:
+        pinned: _Pinned | None = connection.state.get("pins")
+        if pinned is None:
+            pinned = connection.state["pins"] = _Pinned()
+            connection.on_lost = partial(self._start_release, pinned)
+        return pinned
 
-    async def _end(self) -> None:
-        if self.transaction is not None:
-            await self._router.transactions.abort(self.transaction)
-        for cursor_id, ns in self._still_open():
+    def _still_open(self, pinned: _Pinned) -> list[tuple[int, str]]:
+        return [cursor for cursor in pinned.cursors.items() if self._cursors.is_open(cursor[0])]
+
+    def _start_release(self, pinned: _Pinned) -> None:
+        task = asyncio.get_running_loop().create_task(self._release(pinned))
+        self._releases.append(task)
+        task.add_done_callback(self._releases.remove)
+
+    async def _release(self, pinned: _Pinned) -> None:
+        if pinned.transaction is not None:
+            await self._transactions.abort(pinned.transaction)
+        for cursor_id, ns in self._still_open(pinned):
             db, _, name = ns.partition(".")
-            with suppress(MongoError):  # its shard ends it with its session
-                await self._router.close_cursor(cursor_id, {"$db": db, "collection": name})
+            with suppress(MongoError):  # the shard closes the cursor when its session expires
+                await self._cursors.close(cursor_id, db, name)

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from bson.binary import Binary
 
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_router.servers.requests import ARRAYS
+from psdb_router.servers.messages import ARRAYS
+from psdb_router.servers.shards import Shard
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
+from psdb_world.ports import World
 
 READS: Final = ("find", "aggregate", "count", "distinct")
 WRITES: Final = ("update", "delete", "findAndModify")
@@ -30,14 +29,15 @@ class QuerySampler:
 
     """
 
-    def __init__(self, router: Router) -> None:
-        self._router = router
+    def __init__(self, world: World, config: Shard) -> None:
+        self._world = world
+        self._config = config
         self.analyzers: dict[str, Document] = {}
         self._taken: list[Document] = []
 
     def look_at(self, request: Request) -> None:
         """Take a command if it is its turn; of a batch, the first statement."""
-        name, world = request.command.name, self._router.world
+        name, world = request.command.name, self._world
         analyzer = self.analyzers.get(f"{request.db}.{request.target}")
         now = world.clock.monotonic()
         if analyzer is None or name not in READS + WRITES or now < analyzer.get("next", now):
@@ -64,14 +64,14 @@ class QuerySampler:
         taken, self._taken = self._taken, []
         if taken:
             with suppress(MongoError):
-                await self._router.routing.config.command(
+                await self._config.command(
                     "config", {"insert": "sampledQueries", "documents": taken, "ordered": False}
                 )
 
     async def saved(self, spec: Document) -> list[Document]:
         """Return the samples of all routers that match a filter."""
         await self.save()
-        reply = await self._router.routing.config.command(
+        reply = await self._config.command(
             "config", {"find": "sampledQueries", "filter": spec, "batchSize": 1_000_000}
         )
         rows: list[Document] = reply["cursor"]["firstBatch"]

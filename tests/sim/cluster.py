@@ -14,6 +14,7 @@ from typing import Any
 
 from psdb_base.errors import MongoError
 from psdb_configsvr.server import ConfigServer
+from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import connect_over_network
 from psdb_server.node import Node
@@ -270,4 +271,6 @@ def _router(world: World) -> Router:
     host, port = CONFIG_ADDRESS
     config = connect_over_network(world, f"{host}:{port}")
     options = {"sharding": {"configDB": f"{host}:{port}"}}
-    return Router(world, options, config, lambda name: connect_over_network(world, name))
+    return Router(
+        world, ROUTER_COMMANDS, options, config, lambda name: connect_over_network(world, name)
+    )

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_configsvr.server import ConfigServer
+from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import connect_over_network
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
@@ -458,6 +459,7 @@ class ShardedScenario(ReplicaScenario):
             config = connect_over_network(world, host)
             return Router(
                 world,
+                ROUTER_COMMANDS,
                 {"sharding": {"configDB": host}},
                 config,
                 lambda one: connect_over_network(world, one),

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from psdb_base.values import Document
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
-    from psdb_router.servers.shards import Shard
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.servers.shards import Shard
 
 _CHUNK_MEGABYTES: Final = 128
 
@@ -23,16 +21,16 @@ async def _rows(server: Shard, db: str, command: Document) -> list[Document]:
     return rows
 
 
-async def cluster_catalog(router: Router, db: str, spec: Document) -> list[Document]:
+async def cluster_catalog(routing: RoutingTable, db: str, spec: Document) -> list[Document]:
     """Return a row for each collection of a database; on `admin`, of the whole cluster."""
-    config = router.routing.config
+    config = routing.config
     tracked = {row["_id"]: row for row in await _rows(config, "config", {"find": "collections"})}
     homes = {"admin": "config", "config": "config"} | {
         row["_id"]: row["primary"] for row in await _rows(config, "config", {"find": "databases"})
     }
     found = []
     for name in sorted(homes.keys() if db == "admin" else homes.keys() & {db}):
-        home = (await router.routing.primary_target(name, create=False)).channel
+        home = (await routing.primary_target(name, create=False)).channel
         for row in await _rows(home, name, {"listCollections": 1}):
             ns = f"{name}.{row.pop('name')}"
             spread = await _spread(config, tracked.get(ns), homes[name], spec)

@@ -7,6 +7,7 @@ wrong: each request carries the versions it relies on, and the shards check them
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Callable
 from typing import Any, Final, TypeGuard
@@ -17,9 +18,12 @@ from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
 from psdb_wire.connectors import Connectors
+from psdb_wire.pool import ConnectionPool
 
 CONFIG_DATABASES = frozenset({"admin", "config", "local"})
 STALE_CODES: Final = frozenset({int(Code.STALE_CONFIG), int(Code.STALE_DB_VERSION)})
+RETURNED_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
+"""Errors of a shard that are for the router, not for the client."""
 _KNOWN_MAX: Final = 100_000
 _STALE_MAX: Final = 1000
 """Maps of chunks are large; without an old one the whole new one is asked for."""
@@ -157,9 +161,24 @@ class RoutingTable:
         """Return the name of the shard that a channel leads to, "" for one that is gone."""
         return next((name for name, row in self._shards.items() if row[1] is channel), "")
 
-    def known_shards(self) -> list[Shard]:
-        """Return the ways to the config server and to the shards known by now."""
-        return [self.config, *(self._shards[name][1] for name in sorted(self._shards))]
+    def pools(self) -> list[ConnectionPool]:
+        """Return the connection pools of the config server and of the shards known so far."""
+        channels = [self.config, *(self._shards[name][1] for name in sorted(self._shards))]
+        return [pool for channel in channels for pool in channel.pools()]
+
+    async def broadcast(self, db: str, command: Document) -> list[tuple[str, Document]]:
+        """Run a command on every shard; return the replies by name, or raise the first error."""
+        shards = await self.shards()
+        if not shards:
+            raise MongoError(Code.SHARD_NOT_FOUND, "No shards found")
+        replies = await asyncio.gather(*(channel.command(db, command) for _name, channel in shards))
+        return [(name, reply) for (name, _), reply in zip(shards, replies, strict=True)]
+
+    async def endpoints(
+        self, found: ChunkMap, shards: list[str]
+    ) -> list[tuple[Shard, Routed | None]]:
+        """Return the channel of each shard, with the shard version to attach to requests."""
+        return [(await self.shard(name), found.routed(name)) for name in shards]
 
     async def shard(self, name: str) -> Shard:
         """Return the way to a shard by name."""

@@ -19,6 +19,8 @@ from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, FieldBounds, Interval
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.query_context import QueryContexts
 
 _COMBINATIONS_MAX: Final = 4096
 _NOT_POINTS: Final = (dict, list, type(None), Regex, RawRegex)
@@ -33,6 +35,20 @@ def after_prefix(prefix: bytes) -> bytes:
 
 
 _SIMPLE: Final = {"locale": "simple"}
+
+
+def shards_for(contexts: QueryContexts, found: ChunkMap, spec: Any, body: Document) -> list[str]:
+    """Return the shards that may hold documents of a filter, at least one."""
+    if len(found.owners) == 1:
+        return found.owners
+    if type(spec) is not dict:
+        return found.owners[:1]  # which refuses it
+    key = exact_key(found.pattern, spec, body.get("collation"))
+    if key is not None:
+        return [found.shard_of(key)]
+    context, env = contexts.for_command(body)
+    ranges = key_ranges(found.pattern, spec, context, env)
+    return found.shards_of(ranges) or found.owners[:1]
 
 
 def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | None:

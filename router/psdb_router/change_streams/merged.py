@@ -8,7 +8,7 @@ for. Its primary then writes an entry without effect, one for all who wait, whos
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from psdb_base import bson_codec, resume_tokens
 from psdb_base.errors import Code, MongoError
@@ -16,12 +16,10 @@ from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_document
 from psdb_query.stages.model import Run
+from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
-from psdb_router.reads.aggregation import RouterPorts, read_all
+from psdb_router.pipelines.execution import RouterPorts, read_all
 from psdb_server.dispatch.operations import Operation
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
 
 _EVENTS_MAX: Final = 1000
 _SILENT_SECONDS: Final = 10
@@ -38,7 +36,7 @@ class MergedEvents:
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
         """Give events above the token `start`; `open` brings the shards' streams."""
         self._ports = ports
-        self._returned = ports.router.routing.returned
+        self._returned = ports.routing.returned
         self._pipeline = pipeline
         self._env = env
         self._given = start
@@ -46,10 +44,6 @@ class MergedEvents:
         self._streams: list[ShardStream] = []
         self._news = asyncio.Event()
         self.exhausted = False
-
-    @property
-    def _router(self) -> Router:
-        return self._ports.router
 
     def open(self, names: list[str], streams: list[ShardStream]) -> None:
         """Take the streams of the shards of these names."""
@@ -125,10 +119,10 @@ class MergedEvents:
 
         Whoever is not known yet after an event was committed has later ones only.
         """
-        names = [name for name, _ in await self._router.routing.shards()]
+        names = [name for name, _ in await self._ports.routing.shards()]
         if names != self._names:
             raise shards_changed()
-        check_here(self._router, self._ports.passthrough.body["$db"], self._returned)
+        check_here(self._ports.routing, self._ports.passthrough.body["$db"], self._returned)
 
     async def _shown(self, raws: list[bytes]) -> list[bytes]:
         """Return events with the documents that the client asks for, through its stages."""
@@ -203,9 +197,8 @@ def shards_changed() -> MongoError:
     )
 
 
-def check_here(router: Router, db: str, returned: dict[str, str]) -> None:
+def check_here(routing: RoutingTable, db: str, returned: dict[str, str]) -> None:
     """Raise 280 for a stream of a database that is on another engine, or was since `returned`."""
-    routing = router.routing
     since = [name for name, at in routing.returned.items() if returned.get(name) != at]
     for name in (*routing.away, *since):
         if db in (name, "admin"):

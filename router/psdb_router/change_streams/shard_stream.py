@@ -14,8 +14,8 @@ from bson.timestamp import Timestamp
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError, without_frames
 from psdb_base.values import Document
-from psdb_router.servers.passthrough import Passthrough
-from psdb_router.servers.requests import decoded, read_batch
+from psdb_router.passthrough import Passthrough
+from psdb_router.servers.messages import decoded, read_batch
 from psdb_router.servers.shards import Shard
 
 _AWAIT_MS: Final = 1000

@@ -7,38 +7,39 @@ concerned, the client's bytes pass through to it and its reply comes back untouc
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_router import snapshot_reads
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.fresh import until_fresh
-from psdb_router.catalog.routing_table import STALE_CODES, Target
-from psdb_router.servers.requests import ARRAYS, NOT_OK, router_of
-from psdb_router.transactions import moments
-from psdb_server.dispatch.command import Request
+from psdb_router.catalog.routing_table import RETURNED_CODES, Target
+from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.commands.routed.writes import resumed
+from psdb_router.server import Router
+from psdb_router.servers.messages import ARRAYS, NOT_OK, observe_cluster_time
+from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
 
-if TYPE_CHECKING:
-    from psdb_router.commands.routes import Route
-    from psdb_router.server import Router
-
 GRACE_SECONDS: Final = 0.5
-RETURNED_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
-"""Errors of a shard that are for the router, not for the client."""
 _FLAGS_AT: Final = 16
 
+By: TypeAlias = Callable[[Request[Router]], Awaitable[Any]]
+Sharded: TypeAlias = Callable[[Request[Router], ChunkMap], Awaitable[Any]]
 
-async def forward(request: Request) -> Any:
+
+async def forward(request: Request[Router]) -> Any:
     """Run a command by its route."""
     if request.message.flags & MORE_TO_COME:
         request.message = acknowledged(request.message)
-    router: Router = request.node  # type: ignore[assignment]
+    router = request.node
     route: Route = request.command  # type: ignore[assignment]
     if route.written:
         count = statements_of(route.name, request.message, request.body)
@@ -47,11 +48,52 @@ async def forward(request: Request) -> Any:
         router.sampler.look_at(request)
     reply = await _answer(request, route)
     if type(reply) is bytes:
-        router.keep_up(reply)
+        observe_cluster_time(router.clock, reply)
     return reply
 
 
-async def _answer(request: Request, route: Route) -> Any:
+@dataclass(frozen=True, slots=True)
+class Route(Command):
+    """A row of the command table whose command a shard runs.
+
+    What it says of generic arguments is what a member's row says: they are checked here, and
+    not again by a shard in this process.
+
+    Attributes:
+        by: Special treatment, None for plain forwarding.
+        sharded: What is done for a sharded collection; None: as for others.
+        creates: The database is created when it does not exist.
+        opens_cursor: The reply may open a cursor that the router must remember.
+        whole: It is about a database or the server, not about a collection.
+        defines: It changes options or indexes, which the primary shard has of moved ones too.
+        drops: Afterwards there is nothing to be known of its collection.
+        written: It is an insert, update or delete: some statements may have to be sent again.
+        straight: Where its collection is known to be unsharded, it just goes there.
+
+    """
+
+    run: Handler | None = forward
+    forwarded: bool = True
+    by: By | None = None
+    sharded: Sharded | None = None
+    creates: bool = False
+    opens_cursor: bool = False
+    whole: bool = False
+    defines: bool = False
+    drops: bool = False
+    written: bool = field(init=False, default=False)
+    straight: bool = field(init=False, default=False)
+
+    def __post_init__(self) -> None:
+        """Derive what `forward` looks at for every command."""
+        Command.__post_init__(self)
+        written = self.name in ARRAYS
+        object.__setattr__(self, "written", written)
+        plain = self.by is None and not self.whole and not self.defines
+        object.__setattr__(self, "straight", written or plain)
+
+
+async def _answer(request: Request[Router], route: Route) -> Any:
     """Have a command answered, by its route or the route of what it turns out to stand for."""
     reply: Any = None
     try:
@@ -62,11 +104,11 @@ async def _answer(request: Request, route: Route) -> Any:
         if reply is None:
             reply = await _by_route(request, route)
     except MongoError as error:
-        if moments.is_too_early(request, error):
+        if snapshot_reads.is_too_early(request, error):
             return await _answer(request, route)
         if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
             raise
-        from psdb_router.catalog import views
+        from psdb_router.commands.routed import views
 
         inner = views.pipeline_for(request, error)
         return views.answer_of(request, await _answer(inner, inner.command))  # type: ignore[arg-type]
@@ -89,7 +131,7 @@ def acknowledged(message: Message) -> Message:
     return replace(message, raw=raw, flags=message.flags & ~(MORE_TO_COME | CHECKSUM_PRESENT))
 
 
-async def _in_time(request: Request, route: Route) -> Any:
+async def _in_time(request: Request[Router], route: Route) -> Any:
     """Run a command that has a time limit.
 
     A server that answers keeps to it by itself; here it is kept for those that do not answer.
@@ -101,13 +143,13 @@ async def _in_time(request: Request, route: Route) -> Any:
         raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
 
 
-async def _straight(request: Request, route: Route) -> Any:
+async def _straight(request: Request[Router], route: Route) -> Any:
     """Send a command where its unsharded collection is known to be.
 
     None when that is not known, or not so any more: the long way has to be taken. Most commands
     come here: a turn less on their way is worth the lines.
     """
-    router: Router = request.node  # type: ignore[assignment]
+    router = request.node
     message = request.message
     target = router.routing.known(request.db, request.target)
     if type(target) is not Target:
@@ -121,8 +163,6 @@ async def _straight(request: Request, route: Route) -> Any:
             if cursor is not None and cursor[0]:
                 router.owners.remember(cursor[0], target.channel, request.generic.lsid)
         elif route.written and b"\x04writeErrors\x00" in reply:
-            from psdb_router.writes.write_routes import resumed
-
             return await resumed(request, reply)
         return reply
     error = error_of(bson_codec.decode(reply[BODY_AT:]))
@@ -133,9 +173,9 @@ async def _straight(request: Request, route: Route) -> Any:
     return None
 
 
-async def _by_route(request: Request, route: Route) -> Any:
+async def _by_route(request: Request[Router], route: Route) -> Any:
     """Run a command by its route; again when a shard says that the routing is stale."""
-    router = router_of(request)
+    router = request.node
     name = request.target if type(request.target) is str and not route.whole else ""
 
     async def once() -> Any:
@@ -153,9 +193,9 @@ async def _by_route(request: Request, route: Route) -> Any:
     return await until_fresh(router.routing, f"{request.db}.{name}", once)
 
 
-async def _by_target(request: Request, route: Route, name: str) -> Any:
+async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
     """Send a command to the shard of its collection, or run it on those of a sharded one."""
-    router = router_of(request)
+    router = request.node
     target = router.routing.known(request.db, name)
     if target is None:
         target = await router.routing.find(request.db, name, create=route.creates)
@@ -169,7 +209,7 @@ async def _by_target(request: Request, route: Route, name: str) -> Any:
             return await route.sharded(request, target)
         target = await router.routing.primary_target(request.db, create=False)
     try:
-        return await router.forward(
+        return await router.forwarder.forward(
             request, target.channel, target.routed, opens_cursor=route.opens_cursor
         )
     finally:

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_router import accounts
-from psdb_router.commands import (
-    backup_commands,
-    cluster_commands,
+from psdb_router.commands import routes, transactions
+from psdb_router.commands.admin import (
+    backup,
+    cluster,
     key_analysis,
-    maintenance_commands,
-    routes,
-    settings_commands,
-    sharding_commands,
+    maintenance,
+    settings,
+    sharding,
+    users,
 )
-from psdb_router.transactions import commands as transactions
 from psdb_server.commands.table import COMMON, NOT_YET
 from psdb_server.dispatch.command import CommandTable, make_table
 
@@ -24,13 +23,13 @@ _OF_SHARDS: Final = ("cleanupOrphaned", "replSet", "shardingState", "splitVector
 ROUTER_COMMANDS: Final[CommandTable] = make_table(
     tuple(row for row in NOT_YET if not row.name.startswith(_OF_SHARDS)),
     COMMON,
-    accounts.COMMANDS,
-    cluster_commands.COMMANDS,
-    maintenance_commands.COMMANDS,
-    settings_commands.COMMANDS,
+    users.COMMANDS,
+    cluster.COMMANDS,
+    maintenance.COMMANDS,
+    settings.COMMANDS,
     transactions.COMMANDS,
-    sharding_commands.COMMANDS,
-    backup_commands.COMMANDS,
+    sharding.COMMANDS,
+    backup.COMMANDS,
     key_analysis.COMMANDS,
     routes.COMMANDS,
 )

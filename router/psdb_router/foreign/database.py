@@ -8,14 +8,15 @@ is answered when the row is known to have been the same at its end.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_router.foreign import plain
-from psdb_router.servers.requests import decoded
+from psdb_router.servers.messages import decoded
 from psdb_router.servers.selection import only_reads
 from psdb_router.servers.shards import OneServer, Shard
 from psdb_server.dispatch import replies
@@ -24,9 +25,7 @@ from psdb_wire.channel import LocalConnection
 from psdb_wire.connection import Connection
 from psdb_wire.frames import OP_MSG, Message, build_op_msg, parse
 from psdb_wire.pool import ConnectionPool
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
+from psdb_world.ports import World
 
 _RENEW_SECONDS: Final = 0.2
 _HELD_SECONDS: Final = 0.05
@@ -36,13 +35,25 @@ _SESSIONS_MAX: Final = 100_000
 class ForeignDatabase(OneServer):
     """A `Shard` for the commands on one database, as long as its row is this one."""
 
-    def __init__(self, router: Router, row: Document, engine: Document, way: Shard) -> None:
-        self._router = router
+    def __init__(
+        self,
+        row: Document,
+        engine: Document,
+        way: Shard,
+        *,
+        world: World,
+        config: Shard,
+        reply_times: Callable[[], bytes],
+        last_writes: dict[bytes, int],
+    ) -> None:
+        self._config = config
+        self._reply_times = reply_times
+        self._last_writes = last_writes
         self._row = row
         self._engine = engine
         self._way = way
-        self._mask = router.world.random.below(2**62)
-        self._now = router.world.clock.monotonic
+        self._mask = world.random.below(2**62)
+        self._now = world.clock.monotonic
         self._begin_until = self._end_until = float("-inf")
 
     async def forward(self, connection: Connection, message: Message) -> bytes:
@@ -53,7 +64,7 @@ class ForeignDatabase(OneServer):
         except MongoError as error:
             told = labelled(error, body) if self._engine["replicaSet"] else error
             elements = replies.document_elements(replies.error_document(told))
-        raw = replies.close_body(elements + self._router.reply_times())
+        raw = replies.close_body(elements + self._reply_times())
         return build_op_msg(message.request_id, message.request_id, raw)
 
     async def command(self, db: str, command: Document) -> Document:
@@ -110,7 +121,7 @@ class ForeignDatabase(OneServer):
         """Raise 217 for a write that is sent again to an engine which would do it again."""
         if "txnNumber" not in body or "stmtIds" in body or self._engine["replicaSet"]:
             return
-        sent, session = self._router.sent_once, bytes(body["lsid"]["id"])
+        sent, session = self._last_writes, bytes(body["lsid"]["id"])
         if sent.get(session, -1) >= body["txnNumber"]:
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
@@ -146,7 +157,7 @@ class ForeignDatabase(OneServer):
     async def _lease(self, *, begun: bool) -> bool:
         """Ask for a lease, for new writes or those that have begun; StaleDbVersion after a move."""
         asked = self._now()
-        reply = await self._router.routing.config.command(
+        reply = await self._config.command(
             "admin",
             {"_configsvrLease": self._row["_id"], "version": self._row["version"], "begun": begun},
         )

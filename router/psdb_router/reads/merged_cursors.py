@@ -21,8 +21,8 @@ from psdb_base.errors import Code, MongoError, without_frames
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
-from psdb_router.servers.passthrough import Passthrough
-from psdb_router.servers.requests import read_batch
+from psdb_router.passthrough import Passthrough
+from psdb_router.servers.messages import read_batch
 from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.operations import Operation
 

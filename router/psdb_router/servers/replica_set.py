@@ -20,8 +20,9 @@ from psdb_base.addresses import split_address
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_router.servers import topology
+from psdb_router.servers.messages import NOT_OK, as_forwarded
+from psdb_router.servers.pools import IDLE_SECONDS_MAX
 from psdb_router.servers.priorities import Lanes
-from psdb_router.servers.requests import NOT_OK, as_forwarded
 from psdb_router.servers.selection import (
     Preference,
     allowed,
@@ -29,7 +30,6 @@ from psdb_router.servers.selection import (
     may_send_again,
     preference_of,
 )
-from psdb_router.servers.shards import IDLE_SECONDS_MAX
 from psdb_router.servers.topology import ReplicaSet, Server
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.replies import read_cursor

@@ -10,8 +10,9 @@ from psdb_base.addresses import split_address
 from psdb_base.bson_codec import decode
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
+from psdb_router.servers.messages import as_forwarded
+from psdb_router.servers.pools import IDLE_SECONDS_MAX
 from psdb_router.servers.priorities import Lanes
-from psdb_router.servers.requests import as_forwarded
 from psdb_server.auth import client_login
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel, run_command
@@ -25,8 +26,6 @@ LOOK_SECONDS: Final = 2.0
 """A request that has waited so long makes the router look whether its server is there."""
 SIGN_SECONDS: Final = 10.0
 """A single server that has given no sign of life for so long is not there."""
-IDLE_SECONDS_MAX: Final = 60.0
-"""Connections that nobody has used for so long are closed."""
 CONFIG_IN_PROCESS: Final = "config/in-process:0"
 """The `host` of a config server in the router's own process."""
 

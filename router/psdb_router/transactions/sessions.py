@@ -9,7 +9,7 @@ chooses.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.int64 import Int64
 from msgspec.structs import replace
@@ -18,16 +18,13 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
-from psdb_router.catalog.routing_table import STALE_CODES
-from psdb_router.servers.requests import is_error
-from psdb_server.dispatch.command import RawReply
+from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
+from psdb_router.servers.messages import is_error, observe_cluster_time
+from psdb_router.servers.shards import Shard
+from psdb_server.dispatch.command import RawReply, Request
+from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
-    from psdb_router.servers.shards import Shard
-    from psdb_server.dispatch.command import Request
-    from psdb_wire.connection import Connection
+from psdb_world.hybrid_clock import HybridClock
 
 _OWN_FIELDS: Final = frozenset(
     {"autocommit", "lsid", "readConcern", "startTransaction", "txnNumber", "writeConcern"}
@@ -57,7 +54,8 @@ class RoutedTransaction:
     """One transaction of one session.
 
     Args:
-        router: The router.
+        routing: Names the shards.
+        clock: The cluster time.
         session: Whose, as commands name it.
         number: Its `txnNumber`.
         read_concern: That of its first command.
@@ -72,9 +70,15 @@ class RoutedTransaction:
     """
 
     def __init__(
-        self, router: Router, session: Document, number: int, read_concern: Document
+        self,
+        routing: RoutingTable,
+        clock: HybridClock,
+        session: Document,
+        number: int,
+        read_concern: Document,
     ) -> None:
-        self.router = router
+        self._routing = routing
+        self._clock = clock
         self.lsid = SessionId.read(session)
         self.number = number
         self._session = session
@@ -97,14 +101,14 @@ class RoutedTransaction:
         """Send a message to a shard as a part of the transaction; return the reply."""
         part = self.parts.get(channel)
         if part is None:
-            part = Participant(channel, self.router.routing.name_of(channel))
+            part = Participant(channel, self._routing.name_of(channel))
             self.parts[channel] = part
         body = message.decoded
         assert body is not None, "the router has decoded it"
         part.writes = part.writes or next(iter(body)) in _WRITING
         reply = await channel.forward(connection, self._message(message, body, part))
         if reply is not None:
-            self.router.keep_up(reply)
+            observe_cluster_time(self._clock, reply)
         if not part.begun:
             part.begun = code_of(reply) not in _NOT_BEGUN
         return reply
@@ -114,7 +118,7 @@ class RoutedTransaction:
 
         No client has seen a later one by this router, so `afterClusterTime` is met.
         """
-        clock = self.router.clock
+        clock = self._clock
         time = clock.now if clock.now.time else clock.tick()
         self._read_concern = {"level": "snapshot", "atClusterTime": time}
 
@@ -158,8 +162,13 @@ class RoutedTransaction:
                 fields["readConcern"] = self._read_concern
         # The shard may not have heard yet of the time at which the transaction reads, or has
         # written elsewhere: what it writes now comes after that in change streams.
-        fields["$clusterTime"] = {"clusterTime": self.router.clock.now}
+        fields["$clusterTime"] = {"clusterTime": self._clock.now}
         return fields
+
+    def commit_participants(self) -> list[Document]:
+        """Return the `participants` argument of `coordinateCommitTransaction`."""
+        host_of = self._routing.host_of
+        return [{"shard": part.shard, "host": host_of(part.shard)} for part in self.written]
 
     @property
     def written(self) -> list[Participant]:
@@ -191,19 +200,18 @@ def remade(message: Message, body: Document) -> Message:
     )
 
 
-def _begun_by(request: Request, router: Router) -> RoutedTransaction:
-    generic = request.generic
-    assert generic.txn_number is not None, "checked with the generic arguments"
-    return RoutedTransaction(router, request.body["lsid"], generic.txn_number, generic.read_concern)
-
-
 class RoutedTransactions:
     """The latest transaction of each session, as far as this router has served it."""
 
-    def __init__(self, router: Router) -> None:
-        self._router = router
+    def __init__(self, routing: RoutingTable, clock: HybridClock) -> None:
+        self._routing = routing
+        self._clock = clock
         self.latest: dict[SessionId, RoutedTransaction] = {}
         self._aborting: list[asyncio.Task[bool]] = []
+
+    def create(self, session: Document, number: int, read_concern: Document) -> RoutedTransaction:
+        """Create a transaction without registering it as the session's latest."""
+        return RoutedTransaction(self._routing, self._clock, session, number, read_concern)
 
     async def enter(self, request: Request) -> RoutedTransaction:
         """Return the transaction that a command is part of, begun by it or before.
@@ -213,14 +221,15 @@ class RoutedTransactions:
                 has not seen begin, or has ended.
 
         """
-        known = self.find(request)
-        if request.generic.start_transaction:
+        known, generic = self.find(request), request.generic
+        if generic.start_transaction:
+            assert generic.txn_number is not None, "checked with the generic arguments"
             if known is not None:
                 raise MongoError(
                     Code.CONFLICTING_OPERATION_IN_PROGRESS,
                     f"txnNumber {known.number} for session {known.lsid.id.hex()} already started",
                 )
-            begun = _begun_by(request, self._router)
+            begun = self.create(request.body["lsid"], generic.txn_number, generic.read_concern)
             earlier = self.latest.get(begun.lsid)
             self.latest[begun.lsid] = begun
             if earlier is not None:

@@ -10,24 +10,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.fresh import until_fresh
-from psdb_router.catalog.routing_table import STALE_CODES
-from psdb_router.servers.requests import decoded
-from psdb_router.transactions.commands import commit_own
-from psdb_router.transactions.sessions import RoutedTransaction, abort_parts
+from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
+from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.passthrough import Passthrough
+from psdb_router.servers.messages import decoded
+from psdb_router.transactions.commit import commit_own
+from psdb_router.transactions.sessions import RoutedTransaction, RoutedTransactions, abort_parts
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
 from psdb_wire.channel import error_of
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
-    from psdb_router.servers.passthrough import Passthrough
+from psdb_world.hybrid_clock import HybridClock
 
 T = TypeVar("T")
 LEAVING: Final = "leaving"
@@ -56,84 +54,96 @@ def not_alone() -> MongoError:
     )
 
 
-async def settle(
-    router: Router, passthrough: Passthrough, db: str, name: str, reply: Document
-) -> Document:
-    """Insert the documents that a shard has taken out; return its reply without them.
+class DocumentMover:
+    """Moves documents to the shard that owns their new shard key."""
 
-    No error says that the routing is stale: the update is not to be sent again, as it is done.
-    """
-    for document in reply.pop(LEAVING, ()):
-        try:
-            await _insert(router, passthrough, db, name, document)
-        except MongoError as error:
-            if error.code in STALE_CODES:
-                raise MongoError(Code.WRITE_CONFLICT, error.message) from error
-            if error.code != Code.DUPLICATE_KEY:
+    def __init__(
+        self, routing: RoutingTable, clock: HybridClock, transactions: RoutedTransactions
+    ) -> None:
+        self._routing = routing
+        self._clock = clock
+        self._transactions = transactions
+
+    async def settle(
+        self, passthrough: Passthrough, db: str, name: str, reply: Document
+    ) -> Document:
+        """Insert the documents that a shard has taken out; return its reply without them.
+
+        Never raises a stale-version error: the update has run and must not be retried.
+        """
+        for document in reply.pop(LEAVING, ()):
+            try:
+                await self._insert(passthrough, db, name, document)
+            except MongoError as error:
+                if error.code in STALE_CODES:
+                    raise MongoError(Code.WRITE_CONFLICT, error.message) from error
+                if error.code != Code.DUPLICATE_KEY:
+                    raise
+                raise error.with_context(
+                    "During insert stage of updating a shard key"
+                ).with_context(
+                    "Failed to update document's shard key field. There is either an orphan for "
+                    "this document or _id for this collection is not globally unique."
+                ) from error
+        return reply
+
+    async def _insert(
+        self, passthrough: Passthrough, db: str, name: str, document: Document
+    ) -> None:
+        raw = bson_codec.encode(document)
+
+        async def once() -> None:
+            found = await self._routing.find(db, name, create=False)
+            if isinstance(found, ChunkMap):
+                shard = found.shard_of(found.pattern.key(document))
+                channel = await self._routing.shard(shard)
+                routed: Routed | None = found.routed(shard)
+            else:
+                channel, routed = found.channel, found.routed
+            command = {
+                "insert": name,
+                "bypassDocumentValidation": True,
+                "bypassEmptyTsReplacement": True,
+                **passthrough.writing(),
+                # So the insert is later than the deletion: change streams tell them in this order.
+                "$clusterTime": {"clusterTime": self._clock.now},
+            }
+            body = decoded(
+                await passthrough.send(channel, db, command, routed, [("documents", [raw])])
+            )
+            for row in body.get("writeErrors", ()):
+                error = error_of({**row, "ok": 0.0})
+                error.extra.pop("index", None)
+                raise error
+
+        await until_fresh(self._routing, f"{db}.{name}", once)
+
+    async def as_transaction(
+        self, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
+    ) -> tuple[T, Document]:
+        """Run a retryable write as a transaction; again when it met another one and was undone.
+
+        Returns:
+            What `work` returns, and the reply to the commit.
+
+        """
+        client, op = passthrough.body, passthrough.op
+        concern = {name: client[name] for name in ("writeConcern",) if name in client}
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            transaction = self._transactions.create(client["lsid"], int(client["txnNumber"]), {})
+            op.transaction = transaction
+            try:
+                return await work(), await commit_own(transaction, concern)
+            except MongoError as error:
+                if not await _is_undone(transaction, error) or attempt == ATTEMPTS_MAX:
+                    raise _outside(error) from error
+            except asyncio.CancelledError:
+                self._transactions.abort_soon(transaction)
                 raise
-            raise error.with_context("During insert stage of updating a shard key").with_context(
-                "Failed to update document's shard key field. There is either an orphan for this "
-                "document or _id for this collection is not globally unique."
-            ) from error
-    return reply
-
-
-async def _insert(
-    router: Router, passthrough: Passthrough, db: str, name: str, document: Document
-) -> None:
-    raw = bson_codec.encode(document)
-
-    async def once() -> None:
-        found = await router.routing.find(db, name, create=False)
-        if isinstance(found, ChunkMap):
-            shard = found.shard_of(found.pattern.key(document))
-            channel = await router.routing.shard(shard)
-            routed: Routed | None = found.routed(shard)
-        else:
-            channel, routed = found.channel, found.routed
-        command = {
-            "insert": name,
-            "bypassDocumentValidation": True,
-            "bypassEmptyTsReplacement": True,
-            **passthrough.writing(),
-            # So the insert is later than the deletion: change streams tell them in this order.
-            "$clusterTime": {"clusterTime": router.clock.now},
-        }
-        body = decoded(await passthrough.send(channel, db, command, routed, [("documents", [raw])]))
-        for row in body.get("writeErrors", ()):
-            error = error_of({**row, "ok": 0.0})
-            error.extra.pop("index", None)
-            raise error
-
-    await until_fresh(router.routing, f"{db}.{name}", once)
-
-
-async def as_transaction(
-    router: Router, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
-) -> tuple[T, Document]:
-    """Run a retryable write as a transaction; again when it met another one and was undone.
-
-    Returns:
-        What `work` returns, and the reply to the commit.
-
-    """
-    client, op = passthrough.body, passthrough.op
-    concern = {name: client[name] for name in ("writeConcern",) if name in client}
-    for attempt in range(1, ATTEMPTS_MAX + 1):
-        transaction = RoutedTransaction(router, client["lsid"], int(client["txnNumber"]), {})
-        op.transaction = transaction
-        try:
-            return await work(), await commit_own(transaction, concern)
-        except MongoError as error:
-            if not await _is_undone(transaction, error) or attempt == ATTEMPTS_MAX:
-                raise _outside(error) from error
-        except asyncio.CancelledError:
-            router.transactions.abort_soon(transaction)
-            raise
-        finally:
-            op.transaction = None
-        await asyncio.sleep(_PAUSE_SECONDS * attempt**2)
-    raise AssertionError("the last attempt returns or raises")
+            finally:
+                op.transaction = None
+            await asyncio.sleep(_PAUSE_SECONDS * attempt**2)
+        raise AssertionError("the last attempt returns or raises")
 
 
 async def _is_undone(transaction: RoutedTransaction, error: MongoError) -> bool:

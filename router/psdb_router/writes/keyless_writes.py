@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass
+from typing import Final
 
 from bson.binary import Binary
 
@@ -25,21 +26,32 @@ from psdb_query.context import CompileContext
 from psdb_query.updates import compile_update
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.reads.queries import context_of
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.passthrough import Passthrough
+from psdb_router.query_context import QueryContexts
+from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.execution.scripting import Scripts
-
-if TYPE_CHECKING:
-    from psdb_router.server import Router
-    from psdb_router.servers.passthrough import Passthrough
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import Random
 
 ATTEMPTS_MAX: Final = 12
+
+
+@dataclass(frozen=True, slots=True)
+class KeylessWriter:
+    """The collaborators of the two-phase write protocol."""
+
+    routing: RoutingTable
+    contexts: QueryContexts
+    random: Random
+    clock: HybridClock
 
 
 class Look:
     """A look for what one statement is to hit, and what follows from it.
 
     Args:
-        router: The router.
+        writer: The collaborators.
         passthrough: Of the client's command.
         db: The database.
         name: The collection.
@@ -54,7 +66,7 @@ class Look:
 
     def __init__(
         self,
-        router: Router,
+        writer: KeylessWriter,
         passthrough: Passthrough,
         db: str,
         name: str,
@@ -62,7 +74,7 @@ class Look:
         statement: Document,
         statement_id: int = 0,
     ) -> None:
-        self._router = router
+        self._writer = writer
         self._passthrough = passthrough
         self._db = db
         self._name = name
@@ -76,7 +88,7 @@ class Look:
             session = bytes(client["lsid"]["id"]).hex()
             self.attempt = {
                 "of": f"{session}:{client['txnNumber']}:{statement_id}",
-                "id": Binary(router.world.random.uuid(), 4),
+                "id": Binary(writer.random.uuid(), 4),
             }
 
     def routed(self, shard: str, upserted: Document | None = None) -> Routed:
@@ -92,7 +104,7 @@ class Look:
             has executed the statement already. None when nothing matches.
 
         """
-        channels = [await self._router.routing.shard(shard) for shard in shards]
+        channels = [await self._writer.routing.shard(shard) for shard in shards]
         parts = await asyncio.gather(
             *(
                 self._passthrough.run(channel, self._db, self._command, self.routed(shard))
@@ -110,25 +122,29 @@ class Look:
         if self._statement.get("sort"):
             from psdb_query.sorting import compile_sort
 
-            context, env = context_of(self._router, {"collation": self._statement.get("collation")})
+            context, env = self._writer.contexts.for_command(
+                {"collation": self._statement.get("collation")}
+            )
             sorter = compile_sort(self._statement["sort"], context)
             candidates.sort(key=lambda pair: sorter.key(pair[1], env))
         shard, document = candidates[0]
         about = targeting.key_of_document(self._found.pattern, document)
         return shard, {**about, "_id": {"$eq": document.get("_id", MISSING)}}
 
-    async def upsert(self, update: Document) -> tuple[str, Routed]:
+    async def upsert(self, update: Document, options: Document) -> tuple[str, Routed]:
         """Make the document of an upsert that matches nothing.
 
         Args:
             update: `u`, and `arrayFilters`, `c`, `upsertSupplied` when they are given.
+            options: The options of the client's command.
 
         Returns:
             The shard that owns its key; what the statement relies on there, the document with it.
 
         """
+        update = filled_update(update, options, self._writer.clock)
         constants = update.get("c") or {}
-        context, env = context_of(self._router, self._statement, self._passthrough.op)
+        context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
         compiled = compile_update(
             update["u"],
             context.binding(*constants),
@@ -136,7 +152,7 @@ class Look:
             constants=update.get("c"),
             upsert_supplied=bool(update.get("upsertSupplied")),
         )
-        new_id = self._router.world.random.object_id()
+        new_id = self._writer.random.object_id()
         document = await self._evaluated(
             context,
             lambda: compiled.upsert(

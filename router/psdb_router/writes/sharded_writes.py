@@ -17,10 +17,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -29,33 +29,39 @@ from psdb_base.shard_versions import Routed, lineage
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, Piece
-from psdb_router.catalog.fresh import until_fresh
-from psdb_router.catalog.routing_table import STALE_CODES, Target
-from psdb_router.reads.queries import context_of
-from psdb_router.servers.passthrough import Passthrough
-from psdb_router.servers.requests import ARRAYS
-from psdb_router.writes.document_moves import (
-    LEAVING,
-    as_transaction,
-    not_alone,
-    settle,
-    would_leave,
+from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
+from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.passthrough import Passthrough
+from psdb_router.query_context import QueryContexts
+from psdb_router.servers.messages import ARRAYS
+from psdb_router.writes.document_moves import LEAVING, DocumentMover, not_alone, would_leave
+from psdb_router.writes.keyless_writes import (
+    ATTEMPTS_MAX,
+    KeylessWriter,
+    Look,
+    is_overtaken,
+    must_contain_key,
 )
-from psdb_router.writes.keyless_writes import ATTEMPTS_MAX, Look, is_overtaken, must_contain_key
 from psdb_router.writes.statements import Result, Write
-from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_wire.channel import error_of
 
-if TYPE_CHECKING:
-    from psdb_router.server import Router
+
+@dataclass(frozen=True, slots=True)
+class ShardedWriter:
+    """The collaborators of a write batch."""
+
+    routing: RoutingTable
+    contexts: QueryContexts
+    keyless: KeylessWriter
+    mover: DocumentMover
 
 
 class WriteRun:
     """Statements of one kind on one collection, on their way.
 
     Args:
-        router: The router.
+        writer: The collaborators.
         passthrough: Of the client's command.
         db: The database.
         name: The collection.
@@ -69,14 +75,15 @@ class WriteRun:
 
     def __init__(
         self,
-        router: Router,
+        writer: ShardedWriter,
         passthrough: Passthrough,
         db: str,
         name: str,
         options: Document,
         statement_ids: list[int] | None = None,
     ) -> None:
-        self.router = router
+        self._writer = writer
+        self._routing = writer.routing
         self.passthrough = passthrough
         self.db = db
         self.name = name
@@ -93,7 +100,7 @@ class WriteRun:
         pending = deque(writes)
         while pending:
             try:
-                await until_fresh(self.router.routing, self.ns, partial(self._round, pending))
+                await until_fresh(self._routing, self.ns, partial(self._round, pending))
             except MongoError as error:
                 if error.code not in STALE_CODES:
                     raise
@@ -110,7 +117,7 @@ class WriteRun:
 
         There may be as many rounds as statements, so none looks at more than it sends.
         """
-        found = await self.router.routing.find(self.db, self.name, create=True)
+        found = await self._routing.find(self.db, self.name, create=True)
         taken, again, stale = await self._some(found, pending)
         if stale is not None and stale.code in STALE_CODES and len(again) == taken:
             raise stale
@@ -177,7 +184,7 @@ class WriteRun:
         if key is not None:
             return [found.shard_of(key)]
         body = {**self.options, "collation": collation or found.row.get("defaultCollation")}
-        context, env = context_of(self.router, body)
+        context, env = self._writer.contexts.for_command(body)
         ranges = targeting.key_ranges(pattern, spec, context, env)
         if write.document.get("upsert"):
             return self._upsert_shards(found, write, ranges)
@@ -228,7 +235,7 @@ class WriteRun:
         """Send statements to a shard; return those that it found stale."""
         kind = writes[0].kind
         if isinstance(found, ChunkMap):
-            channel = await self.router.routing.shard(shard)
+            channel = await self._routing.shard(shard)
             routed = routed or found.routed(shard)
         else:
             channel, routed = found.channel, found.routed
@@ -239,7 +246,7 @@ class WriteRun:
         )
         if body.get("ok") != 1.0:
             error = error_of(body)
-            if self.router.routing.learn(error, self.ns):
+            if self._routing.learn(error, self.ns):
                 return writes, error
             raise error
         return await self.take(writes, body)
@@ -254,7 +261,7 @@ class WriteRun:
         if LEAVING in body:
             if self.size > 1:
                 raise not_alone()
-            await settle(self.router, self.passthrough, self.db, self.name, body)
+            await self._writer.mover.settle(self.passthrough, self.db, self.name, body)
         stale: list[Write] = []
         stale_error: MongoError | None = None
         failed: set[int] = set()
@@ -263,7 +270,7 @@ class WriteRun:
             error.extra.pop("index", None)
             at = int(row["index"])
             failed.add(at)
-            if self.router.routing.learn(error, self.ns):
+            if self._routing.learn(error, self.ns):
                 stale.append(writes[at])
                 stale_error = error
             elif error.code == Code.WOULD_CHANGE_OWNING_SHARD:
@@ -317,7 +324,7 @@ class WriteRun:
                 await self._one_of(found, write, shards)
         except MongoError as error:
             write.leaves = would_leave(error)
-            if write.leaves or self.router.routing.learn(error, self.ns):
+            if write.leaves or self._routing.learn(error, self.ns):
                 return error
             if error.code in INTERRUPTION_CODES:
                 raise
@@ -333,14 +340,14 @@ class WriteRun:
 
         async def work() -> Result:
             run = WriteRun(
-                self.router, self.passthrough, self.db, self.name, self.options, self.statement_ids
+                self._writer, self.passthrough, self.db, self.name, self.options, self.statement_ids
             )
             result = await run.all([replace(write, leaves=False)])
             for _index, error in result.errors:
                 raise error
             return result
 
-        self.result, reply = await as_transaction(self.router, self.passthrough, work)
+        self.result, reply = await self._writer.mover.as_transaction(self.passthrough, work)
         self.result.concern_error = reply.get("writeConcernError")
 
     async def _multi(self, found: ChunkMap, write: Write, shards: list[str]) -> None:
@@ -380,7 +387,7 @@ class WriteRun:
         command = self._command(write.kind, [write])
         body = bson_codec.decode(
             await self.passthrough.send(
-                await self.router.routing.shard(shard),
+                await self._routing.shard(shard),
                 self.db,
                 command,
                 found.routed(shard, ranges),
@@ -391,7 +398,7 @@ class WriteRun:
         if problem is not None:
             error = error_of({**problem, "ok": 0.0})
             error.extra.pop("index", None)
-            if self.router.routing.learn(error, self.ns):
+            if self._routing.learn(error, self.ns):
                 return error
             if body.get("ok") == 1.0:
                 self._count([write], body, {})
@@ -406,7 +413,7 @@ class WriteRun:
         document = write.document
         for _ in range(ATTEMPTS_MAX):
             look = Look(
-                self.router,
+                self._writer.keyless,
                 self.passthrough,
                 self.db,
                 self.name,
@@ -426,9 +433,7 @@ class WriteRun:
                 shard, about = chosen
                 routed = look.routed(shard)
             elif document.get("upsert"):
-                shard, routed = await look.upsert(
-                    filled_update(document, self.options, self.router.clock)
-                )
+                shard, routed = await look.upsert(document, self.options)
             else:
                 return
             statement = (

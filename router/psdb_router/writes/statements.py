@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import Piece
+from psdb_router.catalog.routing_table import STALE_CODES
 from psdb_server.dispatch.replies import write_error
+
+AGAIN_CODES: Final = STALE_CODES | {int(Code.WOULD_CHANGE_OWNING_SHARD)}
+"""Errors of statements that have done nothing and go out once more."""
 
 
 @dataclass(slots=True)

@@ -25,6 +25,7 @@ from psdb.cli import main
 from psdb.launch.cluster import LocalCluster
 from psdb_base.values import Document
 from psdb_configsvr.server import ConfigServer
+from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import connect_over_network
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
@@ -222,6 +223,7 @@ def router(world: World) -> Router:
     host = f"config/{SHARDED['config']}:{PORT}"
     return Router(
         world,
+        ROUTER_COMMANDS,
         {"sharding": {"configDB": host}},
         connect_over_network(world, host),
         lambda one: connect_over_network(world, one),

@@ -12,7 +12,7 @@ from bson import Int64, MaxKey, MinKey, Timestamp
 from pymongo import DeleteOne, InsertOne, UpdateOne
 from pymongo.errors import OperationFailure
 
-from psdb_router.commands.sharding_commands import differences
+from psdb_router.commands.admin.sharding import differences
 from support.servers import RawClient
 
 

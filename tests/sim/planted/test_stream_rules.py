@@ -12,12 +12,13 @@ import pytest
 from support.sources import IMPORT_ROOTS, ROOT
 
 MEMBER, ROUTER = "shardsvr/psdb_shardsvr/change_streams/", "router/psdb_router/change_streams/"
+ROUTER_COMMAND = "router/psdb_router/commands/routed/change_streams.py"
 RULES = {
     "what_is_decided_late": (MEMBER + "stream.py", "self._settled(changes),", "changes,"),
     "events_come_in_its_order": (MEMBER + "events.py", "if not staged:", "if True:"),
     "a_quiet_shard": (ROUTER + "merged.py", "stream.tell(time)", "pass"),
-    "a_shard_that_joins": (ROUTER + "opening.py", "routing.shards()) > 1", "routing.shards()) < 0"),
-    "of_a_removed_shard": (ROUTER + "opening.py", "if begin < lost:", "if False:"),
+    "a_shard_that_joins": (ROUTER_COMMAND, "routing.shards()) > 1", "routing.shards()) < 0"),
+    "of_a_removed_shard": (ROUTER_COMMAND, "if begin < lost:", "if False:"),
     "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),
     "from_before_the_upgrade": (MEMBER + "feed.py", "entry.format == 1", "False"),
 }

@@ -83,7 +83,7 @@ FAULTS: tuple[Fault, ...] = (
     _left_out(
         "what was only read is not confirmed",
         "sim.test_interleavings:test_what_was_read_elsewhere_may_be_undone",
-        "psdb_router.transactions.commands",
+        "psdb_router.commands.transactions",
         "    if not transaction.are_reads_confirmed:\n",
         "    if False:\n",
     ),

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from psdb_base.errors import Code, MongoError
-from psdb_router.catalog.fresh import ATTEMPTS_MAX, until_fresh
 from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, until_fresh
 from psdb_router.commands.routes import ROUTES
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 

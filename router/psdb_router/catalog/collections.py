@@ -1,0 +1,55 @@
+"""Index listings and renames, which pipelines and commands both need."""
+
+from __future__ import annotations
+
+from bson.binary import Binary
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.servers.shards import Shard
+from psdb_world.ports import Random
+
+
+async def list_indexes(channel: Shard, db: str, name: str) -> list[Document]:
+    """Return the specifications of a collection's indexes on one shard, none where there is none.
+
+    There are fewer than a reply holds.
+    """
+    try:
+        reply = await channel.command(db, {"listIndexes": name})
+    except MongoError as error:
+        if error.code in (Code.NAMESPACE_NOT_FOUND, Code.COMMAND_NOT_SUPPORTED_ON_VIEW):
+            return []
+        raise
+    found: list[Document] = reply["cursor"]["firstBatch"]
+    return found
+
+
+class IndexCache:
+    """The indexes of the collections that one pipeline uses; each is fetched once."""
+
+    def __init__(self, routing: RoutingTable) -> None:
+        self._routing = routing
+        self._indexes: dict[str, list[Document]] = {}
+
+    async def of(self, db: str, name: str) -> list[Document]:
+        """Return a collection's indexes; a view or a missing collection has none."""
+        ns = f"{db}.{name}"
+        if ns not in self._indexes:
+            found = await self._routing.find(db, name)
+            # All shards of a collection have the same indexes.
+            shard = found.owners[0] if isinstance(found, ChunkMap) else found.shard
+            self._indexes[ns] = await list_indexes(await self._routing.shard(shard), db, name)
+        return self._indexes[ns]
+
+
+async def rename_tracked(routing: RoutingTable, random: Random, ns: str, fields: Document) -> None:
+    """Have the config server rename a collection; `fields` are those of `renameCollection`."""
+    command = {"_configsvrRenameCollection": ns, **fields, "id": Binary(random.uuid(), 4)}
+    try:
+        await routing.config.command("admin", command)
+    finally:
+        routing.forget_dropped(ns)
+        routing.forget_dropped(fields["to"])

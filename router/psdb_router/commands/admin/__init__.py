@@ -1,0 +1,1 @@
+"""Handlers of the administrative commands, which the router runs itself."""

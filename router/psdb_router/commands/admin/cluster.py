@@ -1,0 +1,262 @@
+"""Commands about the whole cluster: databases of all shards, operations, shards, sessions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from bson.binary import Binary
+from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import MISSING, Document
+from psdb_query.context import CompileContext, make_env
+from psdb_query.filters.plain import compile_plain
+from psdb_query.stages.diagnostics import check_read_concern
+from psdb_router.server import Router
+from psdb_server.arguments.fields import Field
+from psdb_server.auth.authorization import may_see
+from psdb_server.auth.ownership import own_rows
+from psdb_server.commands.operation_commands import (
+    check_opid,
+    filtered,
+    operation_rows,
+    stage_options,
+)
+from psdb_server.commands.session_commands import end_sessions as end_here
+from psdb_server.commands.session_commands import kill_sessions as kill_here
+from psdb_server.commands.session_commands import session_rows
+from psdb_server.dispatch import replies
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+
+
+async def list_databases(request: Request[Router]) -> Reply:
+    """List the databases of all shards and of the config server."""
+    router = request.node
+    chosen = compile_plain(request.args.get("filter", {}), CompileContext())
+    env = make_env(DatetimeMS(router.world.clock.now_ms()))
+    rows: dict[str, Document] = {}
+    command: Document = {"listDatabases": 1}
+    parts = dict(await router.routing.broadcast("admin", command))
+    preferred: Document = {**command, "$readPreference": {"mode": "primaryPreferred"}}
+    parts["config"] = await router.routing.config.command("admin", preferred)
+    for shard in list(router.routing.engines):
+        listed = await (await router.routing.shard(shard)).command("admin", command)
+        ours = [row for row in listed["databases"] if router.routing.away.get(row["name"]) == shard]
+        parts[shard] = {"databases": ours}
+    for shard, reply in parts.items():
+        for row in reply["databases"]:
+            if row["name"] in ("admin", "config") and shard != "config":
+                continue
+            if row["name"] == "local":
+                continue
+            merged = rows.setdefault(
+                row["name"],
+                {"name": row["name"], "sizeOnDisk": Int64(0), "empty": True, "shards": {}},
+            )
+            merged["sizeOnDisk"] = Int64(merged["sizeOnDisk"] + row["sizeOnDisk"])
+            merged["empty"] = merged["empty"] and row["empty"]
+            merged["shards"][shard] = row["sizeOnDisk"]
+    if request.args.get("nameOnly"):
+        rows = {name: {"name": name} for name in rows}
+    found = [
+        row
+        for name, row in sorted(rows.items())
+        if chosen.matches(row, env) and may_see(request, name)
+    ]
+    if request.args.get("nameOnly"):
+        return {"databases": found}
+    total = sum(row["sizeOnDisk"] for row in found)
+    return {"databases": found, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20)}
+
+
+async def list_shards(request: Request[Router]) -> Reply:
+    """Return the rows of `config.shards`."""
+    return {"shards": await request.node.routing.shard_rows()}
+
+
+async def is_dbgrid(request: Request[Router]) -> Reply:
+    """Tell that this is a router."""
+    return {"isdbgrid": 1, "hostname": request.node.host}
+
+
+async def replica_set_status(_request: Request[Router]) -> Reply:
+    """Refuse `replSetGetStatus` in the words by which clients tell a router."""
+    raise MongoError(
+        Code.COMMAND_FAILED,
+        "replSetGetStatus is not supported through mongos",
+        extra={"info": "mongos"},
+    )
+
+
+async def end_sessions(request: Request[Router]) -> Reply:
+    """End sessions here and on the shards."""
+    await end_here(request)
+    await _sessions_on_shards(request)
+    return {}
+
+
+async def kill_sessions(request: Request[Router]) -> Reply:
+    """Kill sessions' operations and cursors here and on the shards."""
+    await kill_here(request)
+    await _sessions_on_shards(request)
+    return {}
+
+
+async def _sessions_on_shards(request: Request[Router]) -> None:
+    command: Document = {request.command.name: request.target}
+    account = request.connection.account
+    if request.command.name == "killSessions" and not request.target and account is not None:
+        command = {"killAllSessionsByPattern": [{"uid": Binary(account.digest)}]}  # its own
+    for _name, channel in await request.node.routing.shards():
+        await channel.command("admin", command)
+
+
+async def current_op(request: Request[Router]) -> Reply:
+    """List the operations of the router and of every shard."""
+    router = request.node
+    rows = own_rows(
+        router,
+        request.connection,
+        await _operations(router, stage_options(request.body)),
+        everybodys=not request.body.get("$ownOps"),
+    )
+    reply: Document = {"inprog": filtered(request, rows)}
+    return reply
+
+
+async def _operations(router: Router, options: Document) -> list[Document]:
+    """Return all operations; a shard's are numbered `shard:opid`. `localOps`: the router's own."""
+    local = bool(options.get("localOps"))
+    rows = operation_rows(router, options, forwarded=local)
+    if local:
+        return rows
+    passed = {name: value for name, value in options.items() if name != "targetAllNodes"}
+    command: Document = {
+        "aggregate": 1,
+        "pipeline": [{"$currentOp": passed}],
+        "cursor": {"batchSize": 100_000},
+    }
+    for name, reply in await router.routing.broadcast("admin", command):
+        for row in reply["cursor"]["firstBatch"]:
+            shown: Document = {"shard": name, **row}
+            if "opid" in row:
+                shown["opid"] = f"{name}:{row['opid']}"
+            if "client" in row:
+                shown["client_s"] = shown.pop("client")
+            rows.append(shown)
+    if any(row.get("shard") == "config" for row in rows):  # they are a shard too
+        return rows
+    return rows + await _coordinators(router)
+
+
+async def _coordinators(router: Router) -> list[Document]:
+    """Return the changes of the catalog under way: the config servers drive them."""
+    config = router.routing.config
+    if config.is_away():
+        return []
+    pipeline = [{"$currentOp": {}}, {"$match": {"currentPhase": {"$exists": True}}}]
+    reply = await config.command("admin", {"aggregate": 1, "pipeline": pipeline, "cursor": {}})
+    return [
+        {"shard": "config", **{name: value for name, value in row.items() if name != "opid"}}
+        for row in reply["cursor"]["firstBatch"]
+    ]
+
+
+async def kill_op(request: Request[Router]) -> Reply:
+    """Kill an operation by the number `currentOp` shows: `shard:opid`, or the router's own."""
+    op = request.body.get("op", MISSING)
+    if type(op) is str:
+        name, _, number = op.rpartition(":")
+        for shard, channel in await request.node.routing.shards():
+            if shard == name and number.isdigit():
+                await channel.command("admin", {"killOp": 1, "op": int(number)})
+                return {"shard": name, "shardid": int(number)}
+        raise MongoError(
+            Code.BAD_VALUE,
+            f'The op argument to killOp must be of the format shardid:opid but found "{op}"',
+        )
+    request.node.operations.kill(check_opid(op))
+    return {"info": "attempting to kill op"}
+
+
+async def aggregate_on_shards(request: Request[Router]) -> Reply:
+    """Run a pipeline whose first stage tells of the servers themselves, on all of them."""
+    from psdb_query.pipeline_compiler import compile_pipeline
+    from psdb_router.pipelines.row_ports import run_over_rows
+
+    router, db, pipeline = request.node, request.db, request.body["pipeline"]
+    name = next(iter(pipeline[0]))
+    target = request.body["aggregate"]
+    if name == "$shardedDataDistribution" and db != "admin":
+        raise MongoError(
+            6789102, "The $shardedDataDistribution stage must be run on the admin database"
+        )
+    compile_pipeline(
+        pipeline[:1],
+        CompileContext(),
+        database=db,
+        collection=target if type(target) is str else None,
+    )
+    check_read_concern(pipeline, request.generic.read_concern.get("level"))
+    if name == "$shardedDataDistribution":
+        from psdb_router.commands.admin.sharding import data_distribution
+
+        rows = await data_distribution(router)
+    elif name == "$listClusterCatalog":
+        from psdb_router.catalog.listing import cluster_catalog
+
+        rows = await cluster_catalog(router.routing, db, pipeline[0][name])
+    elif name == "$querySettings":
+        command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}
+        rows = (await router.routing.config.command("admin", command))["cursor"]["firstBatch"]
+    elif name == "$listSampledQueries":
+        ns = pipeline[0][name].get("namespace")
+        rows = await router.sampler.saved({} if ns is None else {"ns": ns})
+    elif name == "$currentOp":
+        rows = await _operations(router, pipeline[0][name])
+    else:  # $listLocalSessions
+        rows = session_rows(router, pipeline[0][name])
+    if name in ("$currentOp", "$listLocalSessions"):
+        spec = pipeline[0][name]
+        everybodys = spec.get("allUsers") or spec.get("users")
+        rows = own_rows(router, request.connection, rows, everybodys=everybodys)
+    rest: Any = compile_pipeline(
+        pipeline[1:], CompileContext(), database=db, collection="operations"
+    )
+    env = make_env(DatetimeMS(router.world.clock.now_ms()))
+    result = await run_over_rows(router.world.random, rest, rows, env)
+    raws = [bson_codec.encode(row) for row in result]
+    return RawReply(replies.cursor_elements(0, f"{db}.$cmd.aggregate", raws, b"firstBatch"))
+
+
+COMMANDS = (
+    Command(
+        "currentOp", current_op, admin_only=True, strict=False, help="List running operations."
+    ),
+    Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
+    Command("isdbgrid", is_dbgrid, help="Tell that this is a router."),
+    Command("killOp", kill_op, strict=False, admin_only=True, help="Ask an operation to stop."),
+    Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
+    Command(
+        "listDatabases",
+        list_databases,
+        (
+            Field("filter", "object"),
+            Field("nameOnly", "safe bool"),
+            Field("authorizedDatabases", "bool"),
+        ),
+        admin_only=True,
+        api_v1=True,
+        help="List the databases of all shards.",
+    ),
+    Command("listShards", list_shards, admin_only=True, help="List the shards."),
+    Command(
+        "replSetGetStatus",
+        replica_set_status,
+        admin_only=True,
+        strict=False,
+        help="Of members only.",
+    ),
+)

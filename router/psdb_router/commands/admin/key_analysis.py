@@ -1,0 +1,137 @@
+"""`analyzeShardKey`: where the sampled queries would go under a key."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from contextlib import suppress
+from typing import Any
+
+from bson.int64 import Int64
+
+from psdb_base.errors import MongoError
+from psdb_base.shard_keys import KeyPattern
+from psdb_base.values import Document
+from psdb_router.catalog import targeting
+from psdb_router.commands.admin.sharding import on_config
+from psdb_router.query_context import QueryContexts
+from psdb_router.query_sampler import READS, WRITES
+from psdb_router.server import Router
+from psdb_router.servers.messages import ARRAYS
+from psdb_server.dispatch.command import Command, Reply, Request
+
+
+async def configure(request: Request[Router]) -> Reply:
+    """`configureQueryAnalyzer`: this router follows at once, others with their next report."""
+    reply = await on_config(request)
+    await request.node.heartbeat.send()
+    return reply
+
+
+async def analyze(request: Request[Router]) -> Reply:
+    """`analyzeShardKey`."""
+    router, reply = request.node, await on_config(request)
+    ranges = reply.pop("ranges", None)
+    if ranges is None:
+        return reply
+    pattern = KeyPattern(request.body["key"])
+    reads, writes = (Distribution(router.contexts, pattern, ranges["cuts"]) for _ in range(2))
+    for row in await router.sampler.saved({"collectionUuid": ranges["uuid"]}):
+        with suppress(MongoError):  # its shard has refused it too
+            (reads if row["cmdName"] in READS else writes).add(row["cmdName"], row["cmd"])
+        await request.op.checkpoint(1)
+    more = ("ShardKeyUpdates", "SingleWritesWithoutShardKey", "MultiWritesWithoutShardKey")
+    return {
+        **reply,
+        "readDistribution": reads.shown("Reads", READS, ()),
+        "writeDistribution": writes.shown("Writes", WRITES, more),
+    }
+
+
+class Distribution:
+    """Counts queries by how many ranges of a key they are for, and by which."""
+
+    def __init__(self, contexts: QueryContexts, pattern: KeyPattern, cuts: list[Document]) -> None:
+        self._contexts = contexts
+        self._pattern = pattern
+        self._cuts = [pattern.bound_key(cut) for cut in cuts]
+        self._by_range = [0] * (len(cuts) + 1)
+        self._counts: Counter[str] = Counter()
+
+    def add(self, name: str, command: Document) -> None:
+        """Count a command."""
+        statement = _first(command.get(ARRAYS[name])) if name in ARRAYS else command
+        if name == "aggregate":
+            spec = _first(command.get("pipeline")).get("$match")
+        else:
+            spec = statement.get("filter") or statement.get("query") or statement.get("q")
+        spec = spec if type(spec) is dict else {}
+        context, env = self._contexts.for_command({**command, **statement})
+        ranges = targeting.key_ranges(self._pattern, spec, context, env)
+        hit = {
+            at
+            for low, high in ranges
+            for at in range(bisect_right(self._cuts, low), bisect_left(self._cuts, high) + 1)
+        }
+        for at in sorted(hit):
+            self._by_range[at] += 1
+        kind = "MultiShard" if len(hit) > 1 else "SingleShard"
+        self._counts.update((name, "ScatterGather" if ranges == targeting.EVERYTHING else kind))
+        if targeting.exact_key(self._pattern, spec, statement.get("collation")) is None:
+            many = statement.get("multi") or statement.get("limit") == 0
+            self._counts[f"{'Multi' if many else 'Single'}WritesWithoutShardKey"] += 1
+        written = _written(statement.get("u", statement.get("update")))
+        self._counts["ShardKeyUpdates"] += any(
+            f"{name}.".startswith(f"{path}.") or path.startswith(f"{name}.")
+            for path in written
+            for name in self._pattern.names
+        )
+
+    def shown(self, what: str, commands: tuple[str, ...], more: tuple[str, ...]) -> Document:
+        """Return the counts as the reply has them."""
+        sizes = {name: Int64(self._counts[name]) for name in commands}
+        total = sum(sizes.values())
+        shown: Document = {"sampleSize": {"total": Int64(total), **sizes}}
+        if total:
+            for kind in ("SingleShard", "MultiShard", "ScatterGather"):
+                shown[f"percentageOf{kind}{what}"] = 100 * self._counts[kind] / total
+            shown[f"num{what}ByRange"] = [Int64(count) for count in self._by_range]
+            shown |= {f"percentageOf{kind}": 100 * self._counts[kind] / total for kind in more}
+        return shown
+
+
+def _first(rows: Any) -> Document:
+    return rows[0] if type(rows) is list and rows and type(rows[0]) is dict else {}
+
+
+def _written(update: Any) -> list[str]:
+    """Return the paths that an update's operators or stages name."""
+    steps = update if type(update) is list else [update]
+    return [
+        path
+        for step in steps
+        if type(step) is dict
+        for name, paths in step.items()
+        if name.startswith("$") and type(paths) is dict
+        for path in paths
+    ]
+
+
+COMMANDS = (
+    Command(
+        "analyzeShardKey",
+        analyze,
+        target="string",
+        admin_only=True,
+        strict=False,
+        help="Tell how good a shard key would be.",
+    ),
+    Command(
+        "configureQueryAnalyzer",
+        configure,
+        target="string",
+        admin_only=True,
+        strict=False,
+        help="Sample a collection's queries.",
+    ),
+)

@@ -1,0 +1,201 @@
+"""Settings of the whole cluster: kept on the config server, told to every shard.
+
+The config server comes first: what it refuses reaches no shard. A shard that cannot be reached
+fails the command, which may be run again; one that joins later is told what is in force.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bson.timestamp import Timestamp
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_router.server import Router
+from psdb_router.servers.messages import without_times
+from psdb_router.servers.shards import Shard
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.commands.session_commands import kill_all_sessions as kill_all_here
+from psdb_server.commands.session_commands import kill_all_sessions_by_pattern as kill_matching_here
+from psdb_server.commands.settings_fields import (
+    DEFAULT_CONCERNS,
+    IN_MEMORY,
+    METADATA,
+    OMIT_IN_FTDC,
+    VERSION,
+    WRITE_BLOCK,
+)
+from psdb_server.dispatch.command import Command, Reply, Request
+
+_WRITE_BLOCK: Final = "user_writes_critical_sections"
+_SHAPES: Final = {"_id": "querySettings"}
+
+
+def command_of(request: Request[Router]) -> Document:
+    """Return a command without its generic arguments, to be sent on."""
+    body = request.body
+    return {name: value for name, value in body.items() if name not in GENERIC_FIELDS}
+
+
+async def ask_config(request: Request[Router]) -> Reply:
+    """Have the config server answer."""
+    config = request.node.routing.config
+    return without_times(await config.command("admin", command_of(request)))
+
+
+async def tell_all(request: Request[Router]) -> Reply:
+    """Run a command on the config server, then on every shard; return the former's answer."""
+    router, command = request.node, command_of(request)
+    reply = await router.routing.config.command("admin", command)
+    for _name, channel in await router.routing.shards():
+        await channel.command("admin", command)
+    return without_times(reply)
+
+
+async def tell_newcomer(router: Router, channel: Shard) -> None:
+    """Tell a shard that joins what the cluster is set to."""
+    config = router.routing.config
+    concerns = await config.command("admin", {"getDefaultRWConcern": 1})
+    command: Document = {
+        f"default{kind}Concern": concerns[f"default{kind}Concern"]
+        for kind in ("Read", "Write")
+        if concerns[f"default{kind}ConcernSource"] == "global"
+    }
+    if command:
+        await channel.command("admin", {"setDefaultRWConcern": 1, **command})
+    found = await config.command("admin", {"getClusterParameter": "*"})
+    for row in found["clusterParameters"]:
+        if row["clusterParameterTime"] != Timestamp(0, 0):  # somebody set it
+            value = {
+                name: item
+                for name, item in row.items()
+                if name not in ("_id", "clusterParameterTime")
+            }
+            await channel.command("admin", {"setClusterParameter": {row["_id"]: value}})
+    found = await config.command("config", {"find": "clusterParameters", "filter": _SHAPES})
+    for stored in found["cursor"]["firstBatch"]:
+        for row in stored["settingsArray"]:
+            await channel.command(
+                "admin",
+                {"setQuerySettings": row["representativeQuery"], "settings": row["settings"]},
+            )
+    reply = await config.command("config", {"find": _WRITE_BLOCK, "filter": {"_id": ""}})
+    for row in reply["cursor"]["firstBatch"]:
+        await channel.command(
+            "admin",
+            {"setUserWriteBlockMode": 1, "global": True, "reason": row["blockUserWritesReason"]},
+        )
+
+
+async def validate_db_metadata(request: Request[Router]) -> Reply:
+    """Collect what the shards say of their databases."""
+    command = command_of(request)
+    replies = await request.node.routing.broadcast(request.db, command)
+    return {"apiVersionErrors": [row for _, reply in replies for row in reply["apiVersionErrors"]]}
+
+
+async def kill_all_sessions(request: Request[Router]) -> Reply:
+    """Kill users' sessions here and on the shards."""
+    await kill_all_here(request)
+    await _pass_on(request)
+    return {}
+
+
+async def kill_all_sessions_by_pattern(request: Request[Router]) -> Reply:
+    """Kill the sessions that patterns match, here and on the shards."""
+    await kill_matching_here(request)
+    await _pass_on(request)
+    return {}
+
+
+async def _pass_on(request: Request[Router]) -> None:
+    failure: MongoError | None = None
+    for _name, channel in await request.node.routing.shards():
+        try:
+            await channel.command("admin", command_of(request))
+        except MongoError as error:
+            failure = error
+    if failure is not None:
+        raise failure
+
+
+COMMANDS = (
+    Command(
+        "getClusterParameter",
+        ask_config,
+        OMIT_IN_FTDC,
+        strict=False,
+        admin_only=True,
+        help="Return settings of the whole cluster.",
+    ),
+    Command(
+        "getDefaultRWConcern",
+        ask_config,
+        IN_MEMORY,
+        admin_only=True,
+        help="Return the concerns of commands that name none.",
+    ),
+    Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
+    Command(
+        "killAllSessionsByPattern",
+        kill_all_sessions_by_pattern,
+        strict=False,
+        help="Kill the sessions that patterns match.",
+    ),
+    Command(
+        "removeQuerySettings",
+        tell_all,
+        admin_only=True,
+        write_concern=True,
+        help="Forget what was set for the queries of a shape.",
+    ),
+    Command(
+        "setClusterParameter",
+        tell_all,
+        target="object",
+        strict=False,
+        admin_only=True,
+        help="Change a setting of the whole cluster.",
+    ),
+    Command(
+        "setDefaultRWConcern",
+        tell_all,
+        DEFAULT_CONCERNS,
+        admin_only=True,
+        write_concern=True,
+        help="Set the concerns of commands that name none.",
+    ),
+    Command(
+        "setFeatureCompatibilityVersion",
+        tell_all,
+        VERSION,
+        target="text",
+        admin_only=True,
+        write_concern=True,
+        help="Confirm the version whose features are used.",
+    ),
+    Command(
+        "setQuerySettings",
+        tell_all,
+        (Field("settings", "object", required=True),),
+        admin_only=True,
+        write_concern=True,
+        help="Set indexes and rejection for the queries of a shape.",
+    ),
+    Command(
+        "setUserWriteBlockMode",
+        tell_all,
+        WRITE_BLOCK,
+        admin_only=True,
+        write_concern=True,
+        help="Refuse or take users' writes.",
+    ),
+    Command(
+        "validateDBMetadata",
+        validate_db_metadata,
+        METADATA,
+        help="Tell what the Stable API could not use.",
+    ),
+)

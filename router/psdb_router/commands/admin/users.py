@@ -1,0 +1,55 @@
+"""User and role management commands, which the config server runs."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_router.server import Router
+from psdb_router.servers.messages import without_times
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.dispatch.command import Command, Reply, Request
+
+
+async def on_config(request: Request[Router]) -> Reply:
+    """Have the config server run a command about users or roles."""
+    router = request.node
+    own = {name: value for name, value in request.body.items() if name not in GENERIC_FIELDS}
+    try:
+        return without_times(await router.routing.config.command(request.db, own))
+    finally:
+        router.accounts.changed()
+
+
+_TEXT: Final = (
+    "createRole",
+    "createUser",
+    "dropRole",
+    "dropUser",
+    "grantPrivilegesToRole",
+    "grantRolesToRole",
+    "grantRolesToUser",
+    "revokePrivilegesFromRole",
+    "revokeRolesFromRole",
+    "revokeRolesFromUser",
+    "updateRole",
+    "updateUser",
+)
+_OTHERS: Final = ("_mergeAuthzCollections", "dropAllRolesFromDatabase", "dropAllUsersFromDatabase")
+
+COMMANDS = (
+    *(
+        Command(
+            name,
+            on_config,
+            target="text" if name in _TEXT else "any",
+            strict=False,
+            write_concern=True,
+            help="Change users or roles.",
+        )
+        for name in (*_TEXT, *_OTHERS)
+    ),
+    *(
+        Command(name, on_config, strict=False, read_concern=True, help="Tell of users or roles.")
+        for name in ("rolesInfo", "usersInfo")
+    ),
+)

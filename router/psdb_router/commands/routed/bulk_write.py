@@ -1,0 +1,233 @@
+"""`bulkWrite`: forwarded whole if one shard owns every namespace, otherwise split by operation."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.int64 import Int64
+from msgspec.structs import replace
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_versions import Routed
+from psdb_base.values import Document
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.routing_table import STALE_CODES, Target
+from psdb_router.passthrough import Passthrough
+from psdb_router.server import Router
+from psdb_router.writes.sharded_writes import WriteRun
+from psdb_router.writes.statements import Result, Write
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
+from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
+from psdb_wire.frames import BODY_AT, Message
+
+
+async def bulk_write(request: Request[Router]) -> Any:
+    """Run a bulkWrite: as it came on one shard, else operation by operation."""
+    router, message = request.node, request.message
+    body = dict(request.body)
+    _take_in(body, message, "nsInfo")
+    rows = body.get("nsInfo")
+    if request.db != "admin" or type(rows) is not list:
+        return await _as_it_is(request, [])
+    spaces: list[tuple[str, str]] = []
+    found: list[ChunkMap | Target] = []
+    for row in rows:
+        ns = row.get("ns") if type(row) is dict else None
+        if type(ns) is str:
+            space = split_namespace(ns)
+            spaces.append(space)
+            found.append(await router.routing.find(*space, create=True))
+    targets = [one for one in found if isinstance(one, Target) and not one.is_foreign]
+    if len(targets) == len(found) and len({one.shard for one in targets}) <= 1:
+        sources = [
+            {"ns": f"{space[0]}.{space[1]}", **one.routed.document}
+            for space, one in zip(spaces, targets, strict=True)
+            if one.routed is not None
+        ]
+        reply = await _as_it_is(request, targets, sources)
+        if reply is None or not _has_stale_rows(reply):
+            return reply
+        for space in spaces:
+            router.routing.forget(space[0])
+        # Only statements of a session may go out again: those that are done are known as such.
+        code = Code.STALE_CONFIG if "txnNumber" in body else Code.QUERY_PLAN_KILLED
+        raise MongoError(code, "a collection of the bulkWrite was sharded or moved meanwhile")
+    _take_in(body, message, "ops")
+    operations = body.get("ops")
+    if type(operations) is not list or len(spaces) != len(rows) or not operations:
+        return await _as_it_is(request, targets)
+    return await _by_operation(replace(request, body=body), spaces)
+
+
+def _take_in(body: Document, message: Message, name: str) -> None:
+    """Decode a document sequence into the body."""
+    for other, documents in message.sequences:
+        if other == name:
+            body.setdefault(name, bson_codec.decode_all(documents))
+
+
+def _has_stale_rows(reply: bytes) -> bool:
+    if b"StaleConfig" not in reply and b"version mismatch" not in reply:
+        return False
+    cursor = bson_codec.decode(reply[BODY_AT:]).get("cursor", {})
+    return any(row.get("code") in STALE_CODES for row in cursor.get("firstBatch", ()))
+
+
+async def _as_it_is(
+    request: Request[Router], targets: list[Target], sources: list[Any] | None = None
+) -> bytes | None:
+    router = request.node
+    target = targets[0] if targets else await router.routing.primary_target("test", create=False)
+    return await router.forwarder.forward(
+        request, target.channel, Routed(sources=sources) if sources else None, opens_cursor=True
+    )
+
+
+_KINDS: Final = ("insert", "update", "delete")
+
+
+async def _by_operation(request: Request[Router], spaces: list[tuple[str, str]]) -> RawReply:
+    """Run runs of operations of one kind on one collection, and make the rows of results."""
+    router, body = request.node, request.body
+    passthrough = Passthrough.of(request)
+    options = passthrough.own_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
+    ordered = bool(body.get("ordered", True))
+    rows: list[Document] = []
+    counts = dict.fromkeys(
+        ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
+    )
+    operations = body["ops"]
+    at = 0
+    while at < len(operations):
+        kind, space, end = _run_of(operations, at, len(spaces))
+        writes = [_write(kind, number, operations[number]) for number in range(at, end)]
+        run = WriteRun(router.writer, passthrough, *spaces[space], options)
+        run.size = len(operations)
+        result = await run.all(writes)
+        made = _rows(kind, writes, result, counts)
+        rows += [row for row in made if not body.get("errorsOnly") or row["ok"] == 0.0]
+        if ordered and result.errors:
+            break
+        at = end
+    return await _reply(request, rows, counts)
+
+
+def _run_of(operations: list[Any], at: int, spaces: int) -> tuple[str, int, int]:
+    """Return kind and namespace of an operation, and where those like it end.
+
+    Inserts go together; an update or delete by itself, as its row tells its own counts.
+    """
+    first = operations[at]
+    kind = next(iter(first), "") if type(first) is dict else ""
+    if kind not in _KINDS:
+        raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
+    space = first[kind]
+    if type(space) not in (int, Int64) or not 0 <= space < spaces:
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"BulkWrite ops entry has an invalid nsInfo index {space}. Expected a value between "
+            f"0 and {spaces - 1}.",
+        )
+    end = at + 1
+    while kind == "insert" and end < len(operations) and end - at < 1000:
+        other = operations[end]
+        if type(other) is not dict or next(iter(other), "") != kind or other[kind] != space:
+            break
+        end += 1
+    return kind, int(space), end
+
+
+def _write(kind: str, index: int, operation: Document) -> Write:
+    """Make a statement of an operation."""
+    if kind == "insert":
+        document = operation.get("document")
+        if type(document) is not dict:
+            raise MongoError(
+                40414, "BSON field 'bulkWrite.ops.document' is missing but a required field"
+            )
+        return Write(index, kind, document, bson_codec.encode(document))
+    statement: Document = {"q": operation.get("filter", {})}
+    if kind == "update":
+        statement["u"] = operation.get("updateMods", {})
+        names = {"constants": "c"} | {
+            n: n
+            for n in (
+                "multi",
+                "upsert",
+                "upsertSupplied",
+                "arrayFilters",
+                "hint",
+                "collation",
+                "sort",
+            )
+        }
+    else:
+        statement["limit"] = 0 if operation.get("multi") else 1
+        names = {n: n for n in ("hint", "collation")}
+    return Write(
+        index,
+        kind,
+        statement | {names[name]: value for name, value in operation.items() if name in names},
+    )
+
+
+def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]) -> list[Document]:
+    """Make the rows of results of some operations, and count."""
+    errors = dict(result.errors)
+    upserted = {row["index"]: row["_id"] for row in result.upserted}
+    rows: list[Document] = []
+    for one in writes:
+        error = errors.get(one.index)
+        if error is not None:
+            document = error_document(error)
+            del document["codeName"], document["ok"]
+            counts["nErrors"] += 1
+            rows.append({"ok": 0.0, "idx": one.index, "n": 0, **document})
+        elif kind == "insert":
+            if one.index in result.done:
+                rows.append({"ok": 1.0, "idx": one.index, "n": 1})
+        elif kind == "delete":
+            rows.append({"ok": 1.0, "idx": one.index, "n": result.deleted})
+        else:
+            row: Document = {
+                "ok": 1.0,
+                "idx": one.index,
+                "n": result.matched,
+                "nModified": result.modified,
+            }
+            if one.index in upserted:
+                row |= {"n": 1, "upserted": {"_id": upserted[one.index]}}
+            rows.append(row)
+    counts["nInserted"] += result.inserted
+    counts["nMatched"] += result.matched
+    counts["nModified"] += result.modified
+    counts["nUpserted"] += len(upserted)
+    counts["nDeleted"] += result.deleted
+    return rows
+
+
+async def _reply(
+    request: Request[Router], rows: list[Document], counts: dict[str, int]
+) -> RawReply:
+    ns = "admin.$cmd.bulkWrite"
+    raws = [bson_codec.encode(row) for row in rows]
+
+    async def once() -> Any:
+        if raws:
+            yield raws
+
+    source = BatchSource(once())
+    size = batch_size_of(request.body.get("cursor", {}), max(1, len(raws)))
+    lsid = request.op.lsid
+    cursor = Cursor(0, ns, source, lsid)
+    batch = await cursor.batch(request.op, size) if raws else []
+    cursor_id = 0
+    if len(batch) < len(raws):
+        opened = request.node.cursors.register(ns, source, lsid)
+        opened.pending = cursor.pending
+        cursor_id = opened.id
+    elements = cursor_elements(cursor_id, ns, batch, b"firstBatch")
+    return RawReply(elements + document_elements(dict(counts)))

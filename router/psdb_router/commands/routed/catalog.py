@@ -1,0 +1,439 @@
+"""Commands on collections and databases as wholes: create, drop, indexes, sizes, explain."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Any, Final
+
+from bson.int64 import Int64
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import KeyPattern
+from psdb_base.values import Document
+from psdb_query.describe import text_of
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.collections import rename_tracked
+from psdb_router.catalog.routing_table import CONFIG_DATABASES, STALE_CODES, Target, at_home
+from psdb_router.catalog.targeting import shards_for
+from psdb_router.passthrough import Passthrough
+from psdb_router.server import Router
+from psdb_router.servers.messages import without_times
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import Request
+from psdb_wire.frames import BODY_AT
+
+
+async def each(
+    request: Request[Router],
+    found: ChunkMap,
+    command: Document | None = None,
+    shards: list[str] | None = None,
+    *,
+    done: list[str] | None = None,
+    versioned: bool = True,
+) -> dict[str, Document]:
+    """Run a command on every shard of a collection; return the replies by shard.
+
+    Args:
+        request: The client's command.
+        found: Where its collection is.
+        command: What is run, without generic arguments; None for the client's command itself.
+        shards: On which shards, None for all that own a part.
+        done: Takes the shards where it went well, also when another one's error is raised.
+        versioned: It relies on what the router knows.
+
+    """
+    router, passthrough = request.node, Passthrough.of(request)
+    names = found.owners if shards is None else shards
+    own = passthrough.own_fields() if command is None else command
+    generic = passthrough.writing() if request.command.write_concern else passthrough.reading()
+    channels = [await router.routing.shard(name) for name in names]
+    replies = await asyncio.gather(
+        *(
+            passthrough.run(
+                channel, request.db, own | generic, found.routed(name) if versioned else None
+            )
+            for name, channel in zip(names, channels, strict=True)
+        ),
+        return_exceptions=True,
+    )  # all have ended before an error is told
+    if done is not None:
+        done += [
+            name
+            for name, reply in zip(names, replies, strict=True)
+            if not isinstance(reply, BaseException)
+        ]
+    for reply in replies:
+        if isinstance(reply, BaseException):
+            raise reply
+    return {
+        name: without_times(reply)
+        for name, reply in zip(names, replies, strict=True)
+        if not isinstance(reply, BaseException)
+    }
+
+
+async def _with_primary(request: Request[Router], found: ChunkMap) -> list[str]:
+    """Return the owners and the primary shard, which has every collection of its database."""
+    primary = await request.node.routing.primary(request.db)
+    return sorted({*found.owners, *([primary] if primary is not None else [])})
+
+
+async def on_all(
+    request: Request[Router],
+    found: ChunkMap,
+    command: Document | None = None,
+    done: list[str] | None = None,
+) -> Document:
+    """Run a command everywhere; answer with the first shard's reply and all under `raw`."""
+    routing = request.node.routing
+    parts = await each(request, found, command, await _with_primary(request, found), done=done)
+    raw = {routing.host_of(name): part for name, part in parts.items()}
+    return {**next(iter(parts.values())), "raw": raw}
+
+
+async def refuse(request: Request[Router], found: ChunkMap) -> Any:
+    """Raise 20 for a command that sharded collections do not take."""
+    raise MongoError(
+        Code.ILLEGAL_OPERATION,
+        f"can't do command: {request.command.name} on sharded collection: {found.ns}",
+    )
+
+
+async def on_one(request: Request[Router], found: ChunkMap) -> Any:
+    """Ask one shard, as all have the same."""
+    return await request.node.forwarder.forward_to(
+        request, found.owners[0], found, opens_cursor=True
+    )
+
+
+async def create_indexes(request: Request[Router], found: ChunkMap) -> Any:
+    """Create indexes on all shards, or on none; a unique one must begin with the shard key."""
+    for spec in request.body.get("indexes", ()):
+        if type(spec) is dict and spec.get("unique") and type(spec.get("key")) is dict:
+            prefix = list(spec["key"])[: len(found.pattern.names)]
+            if prefix != list(found.pattern.names) and not found.row.get("unsplittable"):
+                raise MongoError(
+                    Code.CANNOT_CREATE_INDEX,
+                    f"cannot create unique index over {text_of(spec['key'])} with shard key "
+                    f"pattern {text_of(found.pattern.spec)}",
+                )
+    done: list[str] = []
+    try:
+        return await on_all(request, found, done=done)
+    except MongoError as error:
+        if done and error.code not in STALE_CODES:  # else all of it is sent again
+            await _rollback(request, found, done)
+        raise
+
+
+async def _listed(request: Request[Router], found: ChunkMap) -> list[Document]:
+    """Return the specifications of a sharded collection's indexes."""
+    channel = await request.node.routing.shard(found.owners[0])
+    reply = await Passthrough.of(request).run(
+        channel, request.db, {"listIndexes": found.ns.partition(".")[2]}
+    )
+    specs: list[Document] = reply["cursor"]["firstBatch"]
+    return specs
+
+
+async def _rollback(request: Request[Router], found: ChunkMap, shards: list[str]) -> None:
+    """Drop the indexes that some shards have made and another one has refused."""
+    router, passthrough = request.node, Passthrough.of(request)
+    names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])  # some shard took them
+    command: Document = {
+        "_shardsvrTakeBackIndexes": found.ns.partition(".")[2],
+        "indexes": list(names),
+    }
+    for shard in shards:
+        # One that is not to be reached keeps them: the error is told anyway.
+        with contextlib.suppress(MongoError):
+            channel = await router.routing.shard(shard)
+            await passthrough.run(channel, request.db, command, found.routed(shard))
+
+
+async def drop_indexes(request: Request[Router], found: ChunkMap) -> Any:
+    """Drop indexes on all shards, but the last one that serves the shard key."""
+    if found.row.get("unsplittable"):
+        return await on_all(request, found)
+    specs = await _listed(request, found)
+    target = request.body.get("index")
+    command: Document | None = None
+    if target == "*":
+        gone = [s["name"] for s in specs if s["name"] != "_id_" and not _serves(found.pattern, s)]
+        command = {request.command.name: request.target, "index": gone}
+    else:
+        wanted = target if type(target) is list else [target]
+        left = [s for s in specs if s["name"] not in wanted and s["key"] not in wanted]
+        if not any(_serves(found.pattern, spec) for spec in left):
+            raise MongoError(
+                Code.CANNOT_DROP_SHARD_KEY_INDEX,
+                "Cannot drop the only compatible index for this collection's shard key",
+            )
+    return await on_all(request, found, command)
+
+
+def _serves(pattern: KeyPattern, spec: Document) -> bool:
+    return (
+        pattern.is_prefix_of(spec["key"])
+        and not spec.get("sparse")
+        and not spec.get("hidden")
+        and "partialFilterExpression" not in spec
+    )
+
+
+async def drop_sharded(request: Request[Router], found: ChunkMap) -> Any:
+    """Drop a sharded collection on all shards."""
+    router = request.node
+    try:
+        await router.routing.config.command(
+            "admin", {"_configsvrDropCollection": 1, "ns": found.ns}
+        )
+    finally:
+        router.routing.forget_dropped(found.ns)
+    return {"ns": found.ns}
+
+
+async def drop(request: Request[Router]) -> Any:
+    """Have a collection's zones go; one that is sharded, unknown to this router, as a whole."""
+    router, name, db = request.node, request.target, request.db
+    if db == "config":
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "Cannot drop collection in 'config' database in sharded cluster"
+        )
+    if type(name) is not str or not name or db in CONFIG_DATABASES:
+        return NotImplemented
+    found = router.routing.known(db, name)
+    if isinstance(found, ChunkMap):
+        return NotImplemented
+    ns = f"{db}.{name}"
+    reply = await router.routing.config.command("admin", {"_configsvrDropCollection": 1, "ns": ns})
+    if not reply["dropped"]:
+        return NotImplemented
+    router.routing.forget_dropped(ns)
+    return {"ns": ns}
+
+
+async def drop_database(request: Request[Router]) -> Any:
+    """Drop a database on all shards."""
+    router, db = request.node, request.db
+    if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
+        return NotImplemented
+    try:
+        await router.routing.config.command("admin", {"_configsvrDropDatabase": 1, "database": db})
+    finally:
+        router.routing.forget_dropped(db)
+    return {}
+
+
+async def rename_collection(request: Request[Router]) -> Any:
+    """Rename a collection on its shard; the target's database must be on the same one."""
+    router, source, target = request.node, request.target, request.body.get("to")
+    if request.db != "admin" or type(source) is not str or type(target) is not str:
+        return NotImplemented
+    if not {"$", "\0"}.isdisjoint(source + target):
+        return NotImplemented  # no collection has such a name: a member says so
+    source_db, source_name = split_namespace(source)
+    target_db, target_name = split_namespace(target)
+    if source_db == "admin":
+        raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection in the admin database")
+    found = await router.routing.find(source_db, source_name)
+    if not at_home(found) or not at_home(await router.routing.find(target_db, target_name)):
+        fields = Passthrough.of(request).own_fields(request.command.name)
+        await rename_tracked(router.routing, router.world.random, source, fields)
+        return {}
+    if target_db != source_db and found.exists:
+        await router.routing.config.command(
+            "admin",
+            {
+                "_configsvrGetDatabase": 1,
+                "database": target_db,
+                "create": True,
+                "primaryShard": found.shard,
+            },
+        )
+    there = await router.routing.primary_target(target_db, create=False)
+    if there.channel is not found.channel:
+        raise MongoError(
+            Code.COMMAND_FAILED, "Source and destination collections must be on same shard"
+        )
+    try:
+        return await router.forwarder.forward(request, found.channel)
+    finally:
+        router.routing.forget_dropped(source)
+
+
+async def validate_sharded(request: Request[Router], found: ChunkMap) -> Any:
+    """Validate every shard's part."""
+    parts = await each(request, found)
+    return {
+        "ns": found.ns,
+        "valid": all(part.get("valid") for part in parts.values()),
+        "nrecords": sum(int(part.get("nrecords", 0)) for part in parts.values()),
+        "errors": [error for part in parts.values() for error in part.get("errors", ())],
+        "warnings": [text for part in parts.values() for text in part.get("warnings", ())],
+        "raw": parts,
+    }
+
+
+# -- sizes -----------------------------------------------------------------------------------------
+
+
+async def coll_stats(request: Request[Router]) -> Any:
+    """Return an unsharded collection's sizes, with the name of its shard."""
+    name = request.target
+    found = await request.node.routing.find(request.db, name if type(name) is str else "")
+    if isinstance(found, ChunkMap):
+        return NotImplemented
+    return await _retold(
+        request,
+        found,
+        lambda document: {"sharded": False, "primary": found.shard, **without_times(document)},
+    )
+
+
+async def _retold(
+    request: Request[Router], found: Target, tell: Callable[[Document], Document]
+) -> Any:
+    """Ask the one shard and tell its answer in the router's words; an error is told as it is."""
+    reply = await request.node.forwarder.forward(request, found.channel, found.routed)
+    assert reply is not None, "the command wants a reply"
+    document = bson_codec.decode(reply[BODY_AT:])
+    if document.get("ok") != 1.0:
+        return reply
+    return tell(document)
+
+
+_SUMMED: Final = (
+    "size",
+    "count",
+    "numOrphanDocs",
+    "storageSize",
+    "freeStorageSize",
+    "totalIndexSize",
+    "totalSize",
+)
+
+
+async def coll_stats_sharded(request: Request[Router], found: ChunkMap) -> Any:
+    """Sum the sizes of the shards' parts."""
+    parts = await each(request, found)
+    first = next(iter(parts.values()))
+    sums: Document = {name: _sum(parts, name) for name in _SUMMED if name in first}
+    indexes: dict[str, int] = {}
+    for part in parts.values():
+        for name, size in part.get("indexSizes", {}).items():
+            indexes[name] = indexes.get(name, 0) + int(size)
+    result: Document = {
+        "sharded": True,
+        "capped": False,
+        "ns": found.ns,
+        **sums,
+        "nindexes": first.get("nindexes", 0),
+        "indexSizes": indexes,
+        "scaleFactor": first.get("scaleFactor", 1),
+        "nchunks": len(found.chunks),
+        "shards": parts,
+    }
+    if sums.get("count"):
+        scale = int(first.get("scaleFactor", 1))
+        result["avgObjSize"] = float(int(sums["size"]) * scale / int(sums["count"]))
+    return result
+
+
+def _sum(parts: dict[str, Document], name: str) -> Any:
+    total = sum(part.get(name, 0) for part in parts.values())
+    return total if type(total) is float or total < 2**31 else Int64(total)
+
+
+async def db_stats(request: Request[Router]) -> Any:
+    """Sum a database's sizes over the shards, with each shard's own under `raw`."""
+    router, passthrough, db = request.node, Passthrough.of(request), request.db
+    if db in ("admin", "config", "local"):
+        targets = {"config": router.routing.config}
+    else:
+        targets = dict(await router.routing.shards())
+        if db in router.routing.away:
+            home = await router.routing.primary_target(db, create=False)
+            targets = {home.shard: home.channel}
+    command = passthrough.own_fields() | passthrough.reading()
+    replies = await asyncio.gather(
+        *(passthrough.run(channel, db, command) for channel in targets.values())
+    )
+    parts = {name: without_times(reply) for name, reply in zip(targets, replies, strict=True)}
+    result: Document = {"raw": parts, "db": db}
+    for part in parts.values():
+        for name, value in part.items():
+            if name in ("db", "scaleFactor", "avgObjSize"):
+                result.setdefault(name, value)
+            elif type(value) in (int, float, Int64):
+                total = result.get(name, 0) + value
+                result[name] = Int64(total) if type(value) is Int64 else total
+    if result.get("objects"):
+        scale = int(result.get("scaleFactor", 1))
+        result["avgObjSize"] = result["dataSize"] * scale / int(result["objects"])
+    return result
+
+
+async def data_size(request: Request[Router]) -> Any:
+    """Sum the sizes of a collection's documents."""
+    router, body = request.node, request.body
+    if type(request.target) is not str:
+        return NotImplemented
+    ns_db, name = split_namespace(request.target)
+    found = await router.routing.find(ns_db, name)
+    if not isinstance(found, ChunkMap):
+        return await router.forwarder.forward(request, found.channel)
+    pattern = body.get("keyPattern")
+    if pattern is not None and pattern != found.pattern.spec:
+        raise MongoError(Code.BAD_VALUE, "keyPattern must equal shard key")
+    parts = await each(request, found, versioned=False)
+    return {
+        "size": Int64(sum(int(part["size"]) for part in parts.values())),
+        "numObjects": Int64(sum(int(part["numObjects"]) for part in parts.values())),
+        "millis": Int64(max(int(part["millis"]) for part in parts.values())),
+        "estimate": bool(body.get("estimate", False)),
+    }
+
+
+# -- explain ---------------------------------------------------------------------------------------
+
+
+async def explain(request: Request[Router]) -> Any:
+    """Explain on the shards; show it as a mongos does, a pipeline on one shard as it is there."""
+    from psdb_router.reads.explain import as_router, merged
+
+    router, body, db, inner = request.node, request.body, request.db, request.target
+    name = next(iter(inner.values()), None) if type(inner) is dict else None
+    found = await router.routing.find(db, name if type(name) is str else "")
+    verbosity = body.get("verbosity", "allPlansExecution")
+    if isinstance(found, ChunkMap) and type(inner) is dict:
+        kind = next(iter(inner))
+        passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
+        if kind == "aggregate" and type(inner.get("pipeline")) is list:
+            from psdb_router.commands.routed import split_pipelines
+
+            return await split_pipelines.explain(router, passthrough, found, verbosity)
+        shards = shards_for(router.contexts, found, _filter_of(inner), passthrough.body)
+        parts = await each(request, found, shards=shards)
+        hosts = {shard: router.routing.host_of(shard) for shard in shards}
+        return merged(parts, hosts, router.host, inner)
+    assert not isinstance(found, ChunkMap)
+    if found.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
+        return await router.forwarder.forward(request, found.channel, found.routed)
+    return await _retold(
+        request, found, lambda document: as_router(document, found.shard, router.host)
+    )
+
+
+def _filter_of(inner: Document) -> Any:
+    for name in ("filter", "query"):
+        if name in inner:
+            return inner[name]
+    for name in ("updates", "deletes"):
+        if type(inner.get(name)) is list and inner[name] and type(inner[name][0]) is dict:
+            return inner[name][0].get("q", {})
+    return {}

@@ -1,0 +1,214 @@
+"""`aggregate` with `$changeStream` on a router, and the getMores of such cursors."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from bson.timestamp import Timestamp
+
+from psdb_base import resume_tokens
+from psdb_base.errors import Code, MongoError, without_frames
+from psdb_base.values import Document
+from psdb_query.event_pipeline import EventPipeline
+from psdb_query.stages.change_stream import NAME, refuse_level
+from psdb_router.change_streams.merged import MergedEvents, check_here, shards_changed
+from psdb_router.change_streams.shard_stream import ShardStream, token_of
+from psdb_router.passthrough import Passthrough
+from psdb_router.server import Router
+from psdb_router.servers.shards import Shard
+from psdb_server.arguments.numbers import at_least
+from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_server.dispatch.replies import cursor_elements
+from psdb_server.sessions.cursors import Cursor, batch_size_of
+from psdb_world.hybrid_clock import HybridClock, number_of
+
+_AWAIT_MS_DEFAULT: Final = 1000
+_STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
+
+
+async def open_stream(request: Request[Router]) -> Any:
+    """Open a change stream: on the cluster's one shard, or merged here from those of all."""
+    router, body = request.node, request.body
+    shards = await router.routing.shards()
+    if request.db in router.routing.away:
+        router.routing.forget(request.db)
+        return NotImplemented  # its engine has change streams, or says that it has none
+    check_here(router.routing, request.db, router.routing.returned)
+    _check_history(router, body)
+    if len(shards) == 1:
+        reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
+        router.owners.follow_shards(reply, router.routing.returned)
+        return reply
+    refuse_level(request.generic.read_concern.get("level"))
+    if "cursor" not in body:
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "The 'cursor' option is required, except for aggregate with the explain argument",
+        )
+    size = batch_size_of(body["cursor"])
+    context, env = router.contexts.for_command(body)
+    target = body["aggregate"]
+    name = target if type(target) is str else None
+    pipeline = EventPipeline(body["pipeline"], context, request.db, name)
+    ports = router.pipeline_ports(Passthrough.of(request))
+    ns = f"{request.db}.{name or '$cmd.aggregate'}"
+    if pipeline.wanted.after is None and pipeline.wanted.start is None:
+        # "Now" is behind what was written through other routers: the replies tell the time.
+        for _, channel in shards:
+            await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
+    start = _start(router, pipeline)
+    source = MergedEvents(ports, pipeline, env, start["token"])
+    try:
+        await _open_on_all(ports.passthrough, router.clock, source, body, start["stage"], shards)
+        return await _first_batch(request, source, ns, size)
+    except BaseException:
+        await source.close()
+        raise
+
+
+def _preference(body: Document) -> Document:
+    return {name: body[name] for name in ("$readPreference",) if name in body}
+
+
+def _check_history(router: Router, body: Document) -> None:
+    """Raise 286 for a stream from a time at which a shard had events that has left since."""
+    returned = [at for db, at in router.routing.returned.items() if body["$db"] in (db, "admin")]
+    lost = max([router.routing.events_lost_up_to, *returned])
+    spec = body["pipeline"][0][NAME]
+    if not lost or type(spec) is not dict:
+        return
+    given = spec.get("resumeAfter") or spec.get("startAfter")
+    start = spec.get("startAtOperationTime")
+    begin = lost
+    if type(given) is dict and type(given.get("_data")) is str:
+        begin = given["_data"].upper()
+    elif type(start) is Timestamp:
+        begin = resume_tokens.high_water_mark(number_of(start))
+    if begin < lost:
+        raise with_stream_label(resume_tokens.history_lost())
+
+
+def _start(router: Router, pipeline: EventPipeline) -> Document:
+    """Return the token that all shards begin after, and how their stage says so."""
+    wanted = pipeline.wanted
+    if wanted.after is not None:
+        data = wanted.after.data
+        if wanted.after.fragment is not None:
+            data = resume_tokens.fragment_token(data, wanted.after.fragment)
+        return {"token": data, "stage": {"startAfter": resume_tokens.document(data)}}
+    time = wanted.start
+    if time is None:
+        time = number_of(router.clock.now) + 1
+    moment = Timestamp(time >> 32, time & 0xFFFFFFFF)
+    return {"token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment}}
+
+
+async def _open_on_all(
+    passthrough: Passthrough,
+    clock: HybridClock,
+    source: MergedEvents,
+    body: Document,
+    start: Document,
+    shards: list[tuple[str, Shard]],
+) -> None:
+    """Open a cursor on each shard, and see that they are all there are."""
+    db = body["$db"]
+    spec = {name: value for name, value in body["pipeline"][0][NAME].items() if name not in _STARTS}
+    if spec.get("fullDocument") == "updateLookup":  # by the router: the document may have moved
+        del spec["fullDocument"]
+    command: Document = {
+        "aggregate": body["aggregate"],
+        "pipeline": [{NAME: {**spec, **start}}],
+        "cursor": {},
+        "fromRouter": True,
+        **passthrough.reading(),
+        # All that is written from now on has a later time, on quiet shards too.
+        "$clusterTime": {"clusterTime": clock.now},
+    }
+    target = body["aggregate"]
+    collection = target if type(target) is str else "$cmd.aggregate"
+    replies = await asyncio.gather(
+        *(passthrough.send(channel, db, command) for _, channel in shards), return_exceptions=True
+    )
+    streams: list[ShardStream] = []
+    failure: BaseException | None = None
+    for (_, channel), reply in zip(shards, replies, strict=True):
+        try:
+            if isinstance(reply, BaseException):
+                raise reply
+            streams.append(ShardStream(passthrough, channel, db, collection, reply, source.news))
+        except (MongoError, asyncio.CancelledError) as error:
+            failure = without_frames(error)
+    source.open([name for name, _ in shards], streams)
+    if failure is not None:
+        raise failure
+    await source.check_shards()
+
+
+async def _first_batch(
+    request: Request[Router], source: MergedEvents, ns: str, size: int
+) -> RawReply:
+    router, op = request.node, request.op
+    cursor = Cursor(0, ns, source, op.lsid)
+    batch = await cursor.batch(op, size) if size else []
+    opened = router.cursors.register(ns, source, op.lsid)
+    opened.pending, opened.returned = cursor.pending, cursor.returned
+    opened.command = request.body
+    opened.tailable = opened.await_data = True
+    return await _reply(router, opened, batch, b"firstBatch")
+
+
+async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes) -> RawReply:
+    source = cursor.source
+    assert isinstance(source, MergedEvents)
+    cursor_id, token = cursor.id, source.resume_token
+    if cursor.pending and batch:  # the reply has no room for all that the source has given
+        token = token_of(batch[-1])
+    if cursor.exhausted:
+        cursor_id = 0
+        await router.cursors.end(cursor)
+    return RawReply(
+        cursor_elements(
+            cursor_id, cursor.ns, batch, name, resume_token=token, invalidated=not cursor_id
+        )
+    )
+
+
+async def get_more(request: Request[Router]) -> RawReply:
+    """Return the next events of a merged stream, waiting for some to come."""
+    router, body, op = request.node, request.body, request.op
+    Passthrough.of(request)
+    op.ns = ns = f"{request.db}.{body.get('collection')}"
+    size = int(at_least(0, body.get("batchSize") or 0, "getMore.batchSize"))
+    cursor = router.cursors.checkout(int(body["getMore"]), ns, op.lsid, op)
+    source = cursor.source
+    assert isinstance(source, MergedEvents)
+    op.deadline = None  # the time limit of this getMore is how long to wait, not how long to work
+    end = op.elapsed_ms() + (request.generic.max_time_ms or _AWAIT_MS_DEFAULT)
+    try:
+        if router.fail_points.active:
+            router.fail_points.on_get_more(request.connection, ns)
+        batch = await cursor.batch(op, size)
+        while not batch and await source.wait(op, end - op.elapsed_ms()):
+            batch = await cursor.batch(op, size)
+    except MongoError as error:
+        await router.cursors.end(cursor)
+        raise with_stream_label(error) from error
+    except BaseException:
+        await router.cursors.end(cursor)
+        raise
+    router.cursors.checkin(cursor)
+    return await _reply(router, cursor, batch, b"nextBatch")
+
+
+async def check_lone(router: Router, cursor_id: int, body: Document) -> None:
+    """End a stream that passes through from a shard which is no longer the only one."""
+    try:
+        if len(await router.routing.shards()) > 1:
+            raise with_stream_label(shards_changed())
+        check_here(router.routing, body["$db"], router.owners.returned_before(cursor_id))
+    except MongoError:
+        await router.close_cursor(cursor_id, body)
+        raise

@@ -1,0 +1,112 @@
+"""`getMore` and `killCursors`: routed to the shard that owns the cursor, or run on a merged one."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.int64 import Int64
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_router.reads.batches import next_batch
+from psdb_router.server import Router
+from psdb_router.servers.shards import Shard
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.dispatch import replies
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_wire.frames import BODY_AT
+
+
+def _is_plain(body: Document) -> bool:
+    """Tell whether the fields of a getMore are surely as they have to be."""
+    size = body.get("batchSize")
+    return (
+        bool(body["collection"])
+        and body.keys() <= _GET_MORE
+        and (size is None or (type(size) in (int, Int64) and size >= 0))
+    )
+
+
+_GET_MORE: Final = GENERIC_FIELDS | {"batchSize", "collection", "getMore", "term"}
+
+
+async def get_more(request: Request[Router]) -> Any:
+    """Send a getMore to the shard whose cursor it is."""
+    router, body = request.node, request.body
+    cursor_id = body["getMore"]
+    if type(cursor_id) is not Int64 or type(body.get("collection")) is not str:
+        return NotImplemented
+    owner = router.owners.owner(cursor_id)
+    if owner is None and not _is_plain(body):
+        return NotImplemented  # a shard says what is wrong
+    if owner is None:
+        if cursor_id in router.cursors.open:
+            if router.cursors.open[cursor_id].await_data:
+                from psdb_router.commands.routed import change_streams
+
+                return await change_streams.get_more(request)
+            return await next_batch(router.cursors, request)
+        raise MongoError(Code.CURSOR_NOT_FOUND, f"cursor id {cursor_id} not found")
+    if router.fail_points.active:
+        try:
+            ns = f"{request.db}.{body.get('collection')}"
+            router.fail_points.on_get_more(request.connection, ns)
+        except MongoError as error:
+            follows = router.owners.follows_shards(cursor_id)
+            await router.close_cursor(cursor_id, body)
+            if follows:
+                raise with_stream_label(error) from error
+            raise
+    reply = await router.forwarder.forward(request, owner)
+    if router.owners.follows_shards(cursor_id):
+        from psdb_router.commands.routed import change_streams
+
+        await change_streams.check_lone(router, cursor_id, body)
+    if reply is not None:
+        cursor = replies.read_cursor(reply[BODY_AT:])
+        if cursor is None or not cursor[0]:
+            # An error other than "in use" or a wrong namespace closes the cursor as well.
+            if cursor is not None or _is_gone(reply):
+                router.owners.forget(cursor_id)
+        else:
+            router.owners.remember(cursor_id, owner, request.generic.lsid)
+    return reply
+
+
+def _is_gone(reply: bytes) -> bool:
+    return bson_codec.decode(reply[BODY_AT:]).get("code") == Code.CURSOR_NOT_FOUND
+
+
+async def kill_cursors(request: Request[Router]) -> Any:
+    """Send a killCursors to every shard that owns some of the cursors."""
+    router, body = request.node, request.body
+    cursors = body.get("cursors")
+    if type(cursors) is not list or type(body["killCursors"]) is not str:
+        return NotImplemented
+    cursors = [cursor_id for cursor_id in cursors if cursor_id is not None]
+    if any(type(cursor_id) is not Int64 for cursor_id in cursors):
+        return NotImplemented
+    by_owner: dict[int, tuple[Shard, list[Any]]] = {}
+    not_found: list[Any] = []
+    killed: list[Any] = []
+    for cursor_id in cursors:
+        owner = router.owners.owner(cursor_id)
+        if owner is None:
+            merged = await router.cursors.kill(int(cursor_id))
+            (killed if merged else not_found).append(cursor_id)
+            continue
+        by_owner.setdefault(id(owner), (owner, []))[1].append(cursor_id)
+        router.owners.forget(cursor_id)
+    for owner, ids in by_owner.values():
+        command = {"killCursors": request.target, "cursors": ids}
+        reply = await owner.command(request.db, command)
+        killed += reply["cursorsKilled"]
+        not_found += reply["cursorsNotFound"]
+    return {
+        "cursorsKilled": killed,
+        "cursorsNotFound": not_found,
+        "cursorsAlive": [],
+        "cursorsUnknown": [],
+    }

@@ -1,0 +1,51 @@
+"""`mapReduce` of what is on several shards: gathered, mapped and reduced by the router."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.routing_table import Target
+from psdb_router.passthrough import Passthrough
+from psdb_router.pipelines.execution import run_pipeline
+from psdb_router.server import Router
+from psdb_server.arguments.fields import FieldSet
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.dispatch.command import Request
+from psdb_server.execution.map_reduce import FIELDS, Job, parse_output, pipeline_of, write_results
+
+_FIELDS: Final = FieldSet("mapReduce", FIELDS)
+_OTHERS: Final = GENERIC_FIELDS | {"mapReduce"}
+
+
+async def map_reduce(request: Request[Router], found: ChunkMap | Target) -> Document:
+    """Run the functions and return or write the results."""
+    router, body, db, name = request.node, request.body, request.db, request.target
+    args = _FIELDS.parse(body, _OTHERS)
+    output = parse_output(args["out"], db)
+    source: Document = {
+        "aggregate": name,
+        "pipeline": pipeline_of(args),
+        "$db": db,
+        **{option: value for option, value in body.items() if option in GENERIC_FIELDS},
+    } | {
+        option: args[option]
+        for option in ("bypassDocumentValidation", "collation")
+        if args.get(option)
+    }
+    if isinstance(found, ChunkMap) and "defaultCollation" in found.row:
+        source.setdefault("collation", found.row["defaultCollation"])
+    ports = router.pipeline_ports(Passthrough(request.connection, source, request.op))
+    scripts = router.scripts()
+    if scripts is None:
+        raise MongoError(
+            31264, "Cannot run server-side javascript without the javascript engine enabled"
+        )
+    context, env = router.contexts.for_command(source)
+    job = Job(scripts, request.op, args, context.collation)
+    await job.take_all(run_pipeline(ports, source))
+    if output.kind == "inline":
+        return {"results": [one async for batch in job.results() for one in batch]}
+    return await write_results(job, output, ports, env)

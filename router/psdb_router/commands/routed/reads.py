@@ -1,0 +1,129 @@
+"""Reads of sharded collections: find, count, distinct, getMore on merged cursors."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from bson.int64 import Int64
+from msgspec.structs import replace
+
+from psdb_base import order
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import FIRST_BATCH_COUNT
+from psdb_base.values import Document
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.targeting import shards_for
+from psdb_router.passthrough import Passthrough
+from psdb_router.reads.batches import first_batch, snapshot_time
+from psdb_router.reads.find_split import split_find
+from psdb_router.reads.merged_cursors import MergedSource, open_streams
+from psdb_router.server import Router
+from psdb_server.arguments.numbers import count_limit, sum_of, with_whole
+from psdb_server.dispatch.command import Request
+
+
+async def find(request: Request[Router], found: ChunkMap) -> Any:
+    """Run a find: on one shard as it came, on several with one cursor over all."""
+    router, body = request.node, with_whole(request.body, "skip", "limit", "batchSize")
+    shards = shards_for(router.contexts, found, body.get("filter", {}), body)
+    partial = body.get("allowPartialResults") is True
+    if (len(shards) == 1 and not partial) or not _well_formed(body):
+        return await router.forwarder.forward_to(request, shards[0], found, opens_cursor=True)
+    if body.get("tailable"):
+        raise MongoError(Code.BAD_VALUE, "tailable cursor requested on a sharded collection")
+    passthrough = Passthrough.of(replace(request, body=body))
+    key, shape, command = split_find(router.contexts, passthrough)
+    streams, missing = await open_streams(
+        passthrough,
+        request.db,
+        command,
+        await router.routing.endpoints(found, shards),
+        partial=partial,
+    )
+    source = MergedSource(
+        streams,
+        key=key,
+        skip=int(body.get("skip", 0)),
+        limit=int(body.get("limit", 0)),
+        shape=shape,
+        partial=partial,
+    )
+    source.missing = missing
+    if missing and request.op.deadline is not None:
+        # Shards that are away have taken all the time there was: the others' part is there.
+        request.op.deadline += request.generic.max_time_ms / 1000
+    size = body.get("batchSize", FIRST_BATCH_COUNT)
+    return await first_batch(
+        router.cursors,
+        request,
+        source,
+        found.ns,
+        int(size),
+        single=bool(body.get("singleBatch")),
+        interrupt=source.close,
+    )
+
+
+def _well_formed(body: Document) -> bool:
+    """Tell whether the fields that the router reads are of their types; a shard refuses others."""
+    for name in ("skip", "limit", "batchSize"):
+        if type(body.get(name, 0)) is not int or body.get(name, 0) < 0:
+            return False
+    return all(type(body.get(name, {})) is dict for name in ("filter", "sort", "projection"))
+
+
+async def count(request: Request[Router], found: ChunkMap) -> Any:
+    """Sum the counts of the shards."""
+    router, body = request.node, with_whole(request.body, "skip")
+    shards = shards_for(router.contexts, found, body.get("query", {}), body)
+    if len(shards) == 1 or not _countable(body):
+        return await router.forwarder.forward_to(request, shards[0], found)
+    limit, skip = count_limit(body), int(body.get("skip", 0))
+    passthrough = Passthrough.of(request)
+    command = passthrough.own_fields("skip", "limit") | passthrough.reading()
+    if limit:
+        command["limit"] = sum_of(limit, skip)
+    parts = await _on_each(passthrough, request, command, found, shards)
+    total = max(0, sum(int(part["n"]) for part in parts) - skip)
+    if limit:
+        total = min(total, limit)
+    return {"n": total if total < 2**31 else Int64(total)}
+
+
+def _countable(body: Document) -> bool:
+    """Tell whether the fields that the router reads are of their types; a shard refuses others."""
+    skip = body.get("skip", 0)
+    return type(body.get("query", {})) is dict and type(skip) is int and skip >= 0
+
+
+async def _on_each(
+    passthrough: Passthrough,
+    request: Request[Router],
+    command: Document,
+    found: ChunkMap,
+    shards: list[str],
+) -> list[Document]:
+    targets = await request.node.routing.endpoints(found, shards)
+    return await asyncio.gather(
+        *(passthrough.run(channel, request.db, command, routed) for channel, routed in targets)
+    )
+
+
+async def distinct(request: Request[Router], found: ChunkMap) -> Any:
+    """Unite the values of the shards."""
+    router, body = request.node, request.body
+    shards = shards_for(router.contexts, found, body.get("query", {}), body)
+    if len(shards) == 1:
+        return await router.forwarder.forward_to(request, shards[0], found)
+    passthrough = Passthrough.of(request)
+    command = passthrough.own_fields() | passthrough.reading()
+    parts = await _on_each(passthrough, request, command, found, shards)
+    context, _env = router.contexts.for_command(body)
+    values: dict[bytes, Any] = {}
+    for part in parts:
+        for value in part["values"]:
+            values.setdefault(order.key(value, context.collation), value)
+    reply: Document = {"values": [values[key] for key in sorted(values)]}
+    at = snapshot_time(request.op)
+    return reply if at is None else {**reply, "atClusterTime": at}

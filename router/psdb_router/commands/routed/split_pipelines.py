@@ -1,0 +1,101 @@
+"""`aggregate` and its `explain` for pipelines that are split between the shards and the router."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import MONGODB_VERSION
+from psdb_base.values import Document
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.pipeline_split import split_pipeline
+from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.stages.output import check_level
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.routing_table import Target
+from psdb_router.passthrough import Passthrough
+from psdb_router.pipelines.execution import RoutedSource, open_pipeline, target_shards
+from psdb_router.reads.batches import first_batch
+from psdb_router.server import Router
+from psdb_router.servers.messages import without_times
+from psdb_server.dispatch.command import Request
+from psdb_server.execution.scripting import Scripts
+from psdb_server.sessions.cursors import batch_size_of
+
+
+async def aggregate(request: Request[Router], found: ChunkMap | Target) -> Any:
+    """Run a pipeline over a sharded collection, or one that touches other shards."""
+    router, body = request.node, request.body
+    pipeline = body["pipeline"]
+    context, env = router.contexts.for_command(body, request.op)
+    name = body["aggregate"]
+    ns = f"{request.db}.{name if type(name) is str else '$cmd.aggregate'}"
+    compiled = compile_pipeline(
+        pipeline, context, database=body["$db"], collection=name if type(name) is str else None
+    )
+    shards = target_shards(router.contexts, found, compiled, body)
+    if isinstance(found, ChunkMap) and len(shards) == 1 and not compiled.foreign:
+        return await router.forwarder.forward_to(request, shards[0], found, opens_cursor=True)
+    passthrough = Passthrough.of(request)
+    if body.get("explain"):
+        return await explain(router, passthrough, found, "queryPlanner")
+    if "cursor" not in body:
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "The 'cursor' option is required, except for aggregate with the explain argument",
+        )
+    size = batch_size_of(body.get("cursor", {}))
+    ports = router.pipeline_ports(passthrough)
+    split = split_pipeline(compiled)
+    scripts = context.javascript
+    if isinstance(scripts, Scripts) and scripts.used and _calls_scripts(split.merger.spec):
+        ports.scripts = scripts
+    batches = await open_pipeline(ports, body, found, shards, split, env)
+    source = RoutedSource(ports, batches)
+    if compiled.writes is not None:
+        check_level(request.generic.read_concern.get("level"), compiled.writes.name)
+        size = max(size, 1)
+    return await first_batch(router.cursors, request, source, ns, size)
+
+
+def _calls_scripts(spec: Any) -> bool:
+    """Tell whether stages may call JavaScript, beside those that the shards run."""
+    text = repr(spec)
+    return any(name in text for name in ("$accumulator", "$function", "$where"))
+
+
+async def explain(
+    router: Router, passthrough: Passthrough, found: ChunkMap | Target, verbosity: str
+) -> Document:
+    """Explain a pipeline over several shards: each shard's plan, and who runs what."""
+    body = passthrough.body
+    context, _env = router.contexts.for_command(body)
+    compiled = compile_pipeline(
+        body["pipeline"], context, database=body["$db"], collection=body["aggregate"]
+    )
+    split = split_pipeline(compiled)
+    shards = target_shards(router.contexts, found, compiled, body)
+    inner: Document = {
+        "aggregate": body["aggregate"],
+        "pipeline": split.shard_pipeline,
+        "cursor": {},
+        "fromRouter": True,
+        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
+    } | {name: body[name] for name in ("collation", "let", "hint") if name in body}
+    parts: Document = {}
+    for shard in shards:
+        routed = found.routed(shard) if isinstance(found, ChunkMap) else found.routed
+        reply = await passthrough.run(
+            await router.routing.shard(shard),
+            body["$db"],
+            {"explain": inner, "verbosity": verbosity},
+            routed,
+        )
+        parts[shard] = {"host": router.routing.host_of(shard), **without_times(reply)}
+    return {
+        "mergeType": "router",
+        "splitPipeline": split.explain(),
+        "shards": parts,
+        "serverInfo": {"host": router.host.rpartition(":")[0], "version": MONGODB_VERSION},
+        "command": {name: value for name, value in body.items() if name != "lsid"},
+    }

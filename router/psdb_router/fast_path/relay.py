@@ -1,0 +1,124 @@
+"""Fast path for a collection that lives on one shard in another process.
+
+Requests are relayed without decoding (see `psdb_server.dispatch.templates`). Only the router may
+check privileges and attach shard versions, so this path is limited to unauthenticated clients and
+to messages whose variable bytes are exactly one filter or one statement. A request that the shard
+rejects as stale is retried on the ordinary path.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, cast
+
+from psdb_base import bson_codec
+from psdb_base.errors import MongoError
+from psdb_router.catalog.routing_table import RETURNED_CODES, RoutingTable, Target
+from psdb_router.query_sampler import QuerySampler
+from psdb_router.servers.messages import NOT_OK, observe_cluster_time
+from psdb_router.writes.statements import AGAIN_CODES
+from psdb_server.dispatch.error_labels import labelled
+from psdb_server.dispatch.operations import Operations
+from psdb_server.dispatch.templates import Answer, RequestTemplate
+from psdb_server.sessions.logical import LogicalSessions
+from psdb_wire.connection import Connection
+from psdb_wire.frames import BODY_AT, OP_MSG, Message, parse
+from psdb_world.hybrid_clock import HybridClock
+
+_WRITES: Final = ("insert", "update")
+
+
+def may_relay(known: RequestTemplate) -> bool:
+    """Tell whether such requests leave nothing at the router: no cursor, no transaction."""
+    return (
+        known.account is None
+        and known.generic.autocommit is None
+        and known.db not in ("admin", "config")
+        and (known.name in _WRITES or known.body.get("singleBatch") is True)
+    )
+
+
+class Relay:
+    """Relays templated requests to remote shards.
+
+    Args:
+        error_message: Builds the reply to a request that failed.
+        handle: Answers a message on the ordinary path.
+
+    """
+
+    def __init__(
+        self,
+        routing: RoutingTable,
+        sessions: LogicalSessions,
+        operations: Operations,
+        sampler: QuerySampler,
+        clock: HybridClock,
+        *,
+        error_message: Callable[[BaseException, Message], bytes | None],
+        handle: Callable[[Connection, Message], Awaitable[object]],
+    ) -> None:
+        self._routing = routing
+        self._sessions = sessions
+        self._operations = operations
+        self._sampler = sampler
+        self._clock = clock
+        self._error_message = error_message
+        self._handle = handle
+
+    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
+        """Pass a request on; None when it has to take the road."""
+        target = self._routing.known(known.db, known.target)
+        if (
+            type(target) is not Target
+            or target.is_foreign
+            or target.moved
+            or self._sampler.analyzers
+        ):
+            return None
+        if known.name not in _WRITES:
+            if not known.elements.startswith(b"\x03filter\0"):
+                return None
+        elif known.varying and known.only_element() is None:
+            return None
+        if known.after is not None or not self._sessions.renew(known.lsid):
+            return None
+        return self._send(target, known, connection)
+
+    async def _send(
+        self, target: Target, known: RequestTemplate, connection: Connection
+    ) -> bytes | None:
+        message = Message(
+            known.raw, known.request_id, 0, OP_MSG, 0, b"", decoded=known.body, routed=target.routed
+        )
+        operations = self._operations
+        op = operations.begin(connection, known.name, known.db)
+        op.ns, op.command, op.lsid, op.forwarded = known.ns, known.body, known.lsid, True
+        try:
+            reply = await target.channel.forward(connection, message)
+        except MongoError as error:
+            return self._error_message(labelled(error, known.body), message)
+        except asyncio.CancelledError:
+            if op.killed is None or connection.closed:
+                raise
+            return self._error_message(op.killed, message)
+        finally:
+            operations.end(op)
+        assert reply is not None, "the command wants a reply"
+        if _needs_rerouting(reply, written=known.name in _WRITES):
+            return cast("bytes", await self._handle(connection, parse(known.raw)))
+        if known.name in _WRITES:
+            operations.counters.statements[known.name] += 1
+        observe_cluster_time(self._clock, reply)
+        return reply
+
+
+def _needs_rerouting(reply: bytes, *, written: bool) -> bool:
+    """Return whether a shard left a read, or a single-statement write, for the router to redo."""
+    if reply[25:37] == NOT_OK:
+        return bson_codec.decode(reply[BODY_AT:]).get("code") in RETURNED_CODES
+    if not written or b"\x04writeErrors\x00" not in reply:
+        return False
+    errors = bson_codec.decode(reply[BODY_AT:]).get("writeErrors", ())
+    return any(row.get("code") in AGAIN_CODES for row in errors)

@@ -1,0 +1,39 @@
+"""Chooses the fast path for a request template from the placement of its collection."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.fast_path.relay import Relay, may_relay
+from psdb_router.fast_path.transactions import TransactionFastPath
+from psdb_router.servers.shards import LocalShard
+from psdb_server.dispatch.templates import FastPath, RequestTemplate
+
+
+class FastPathSelector:
+    def __init__(
+        self, routing: RoutingTable, relay: Relay, transactions: TransactionFastPath
+    ) -> None:
+        self._routing = routing
+        self._relay = relay
+        self._transactions = transactions
+
+    def select(self, known: RequestTemplate) -> FastPath | None:
+        """Return the fast path for a template's requests, or None if there is none.
+
+        A shard in this process serves the requests on its own fast path; for a remote shard they
+        are relayed.
+        """
+        if known.name == "commitTransaction":
+            return self._transactions.commit
+        target = self._routing.known(known.db, known.target)
+        if type(target) is not Target:
+            return None
+        if type(target.channel) is not LocalShard:
+            return self._relay.answer if may_relay(known) else None
+        shard = target.channel.node
+        lane = None if shard is None else shard.lane(known, target.routed)
+        if lane is None or known.generic.autocommit is None:
+            return lane
+        return partial(self._transactions.write, target, lane)

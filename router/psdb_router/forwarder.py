@@ -1,0 +1,50 @@
+"""Forwards a client's message to one shard without re-encoding it."""
+
+from __future__ import annotations
+
+from psdb_base.shard_versions import Routed
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.cursors import CursorOwners
+from psdb_router.servers.shards import Shard
+from psdb_router.transactions.sessions import RoutedTransaction
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.replies import read_cursor
+from psdb_wire.frames import BODY_AT
+
+
+class Forwarder:
+    """Sends a request on, in its transaction if it has one, and records the cursor it opens."""
+
+    def __init__(self, routing: RoutingTable, owners: CursorOwners) -> None:
+        self._routing = routing
+        self._owners = owners
+
+    async def forward(
+        self,
+        request: Request,
+        channel: Shard,
+        routed: Routed | None = None,
+        *,
+        opens_cursor: bool = False,
+    ) -> bytes | None:
+        """Send the client's message with the versions in `routed`; return the raw reply."""
+        message = request.message
+        message.routed = routed
+        transaction: RoutedTransaction | None = request.op.transaction
+        if transaction is None:
+            reply = await channel.forward(request.connection, message)
+        else:
+            reply = await transaction.forward(request.connection, channel, message)
+        if reply is not None and opens_cursor:
+            cursor = read_cursor(reply[BODY_AT:])
+            if cursor is not None and cursor[0]:
+                self._owners.remember(cursor[0], channel, request.generic.lsid)
+        return reply
+
+    async def forward_to(
+        self, request: Request, shard: str, found: ChunkMap, *, opens_cursor: bool = False
+    ) -> bytes | None:
+        """Forward the client's message to the named shard of a sharded collection."""
+        channel = await self._routing.shard(shard)
+        return await self.forward(request, channel, found.routed(shard), opens_cursor=opens_cursor)

@@ -1,0 +1,64 @@
+"""The router's heartbeat, which keeps its document in `config.mongos` current.
+
+Each heartbeat also saves the sampled queries, and its reply lists the collections to sample.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
+
+from psdb_base.errors import MongoError
+from psdb_base.limits import MONGODB_VERSION
+from psdb_router.query_sampler import QuerySampler
+from psdb_router.servers.shards import Shard
+from psdb_world.ports import World
+
+PING_SECONDS: Final = 10.0
+PORT_POLL_SECONDS: Final = 0.05
+
+
+class Heartbeat:
+    """Reports a router to the config server; `host` returns the router's current address."""
+
+    def __init__(
+        self, world: World, config: Shard, sampler: QuerySampler, host: Callable[[], str]
+    ) -> None:
+        self._clock = world.clock
+        self._log = world.log.bind(component="SHARDING")
+        self._config = config
+        self._sampler = sampler
+        self._host = host
+        self._started_ms = world.clock.now_ms()
+        self._started = world.clock.monotonic()
+
+    async def run(self) -> None:
+        """Send heartbeats until canceled."""
+        # With `--port 0` the address is known only once the server listens.
+        while self._host().endswith(":0"):  # noqa: ASYNC110
+            await asyncio.sleep(PORT_POLL_SECONDS)
+        while True:
+            try:
+                await self.send()
+            except MongoError as error:
+                self._log.warning(22873, "Cannot report to the config server", error=str(error))
+            await asyncio.sleep(PING_SECONDS)
+
+    async def send(self) -> None:
+        await self._sampler.save()
+        reply = await self._config.command(
+            "admin",
+            {
+                "_configsvrReportRouter": 1,
+                "id": self._host(),
+                "created": DatetimeMS(self._started_ms),
+                "mongoVersion": MONGODB_VERSION,
+                "ping": DatetimeMS(self._clock.now_ms()),
+                "up": Int64(self._clock.monotonic() - self._started),
+            },
+        )
+        self._sampler.analyzers = {row["_id"]: row for row in reply.get("analyzers", ())}

@@ -1,0 +1,73 @@
+"""A statement of a transaction on its way through a router."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from psdb_base.errors import Code, MongoError
+from psdb_router.pins import Pins
+from psdb_router.transactions.sessions import (
+    RoutedTransaction,
+    RoutedTransactions,
+    code_of,
+    with_token,
+)
+from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.middleware import Run
+from psdb_server.sessions.transactions import ENDING
+
+
+def runs_here(command: Command) -> bool:
+    """Tell whether a command is the router's own."""
+    return not command.forwarded
+
+
+def in_time(run: Run) -> Run:
+    """Return what runs a command so that no server it asks keeps it beyond its time."""
+
+    async def limited(request: Request) -> Any:
+        return await request.op.wait(run(request))
+
+    return lambda request: run(request) if request.op.deadline is None else limited(request)
+
+
+def is_statement(command: Command) -> bool:
+    """Tell whether a command is part of a transaction, and does not end it."""
+    return command.name not in ENDING
+
+
+def as_part(transactions: RoutedTransactions, pins: Pins, run: Run) -> Run:
+    """Run a command as a part of its transaction, which an error of the router's own ends too."""
+
+    async def part(request: Request) -> Any:
+        transaction = request.op.transaction = await transactions.enter(request)
+        if request.connection.is_balanced:
+            pins.pin_transaction(request.connection, transaction)
+        try:
+            reply = await _once_more_if_too_early(request, transaction, run)
+        except MongoError as error:
+            transaction.refused = error
+            await transactions.abort(transaction)
+            raise
+        return with_token(reply, transaction)
+
+    return part
+
+
+async def _once_more_if_too_early(
+    request: Request, transaction: RoutedTransaction, run: Run
+) -> Any:
+    """Run a statement; the first one again where a shard has kept nothing of the chosen time."""
+    try:
+        reply = await run(request)
+    except MongoError as error:
+        if error.code != Code.SNAPSHOT_TOO_OLD or not request.generic.start_transaction:
+            raise
+        if not await transaction.begin_anew():
+            raise
+    else:
+        if code_of(reply) != Code.SNAPSHOT_TOO_OLD or not request.generic.start_transaction:
+            return reply
+        if not await transaction.begin_anew():
+            return reply
+    return await run(request)

@@ -1,0 +1,193 @@
+"""What of a client's command goes along with the requests that the router makes for it.
+
+A command that one shard can run as a whole passes through as it came. For all others the router
+makes requests of its own: reads on several shards, parts of a batch, a look at another
+collection. Whose they are, how long they may take and at which level they read and write is what
+the client said: one `Passthrough` per command knows it, and who makes a request says of which kind
+it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.timestamp import Timestamp
+
+from psdb_base import bson_codec
+from psdb_base.shard_versions import Routed
+from psdb_base.values import Document
+from psdb_query import steps
+from psdb_router.servers.messages import decoded, observe_cluster_time
+from psdb_router.servers.shards import Shard
+from psdb_router.snapshot_reads import fix
+from psdb_router.transactions.sessions import RoutedTransaction
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
+from psdb_wire.connection import Connection
+from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
+
+_READ: Final = frozenset({"read"})
+_WRITE: Final = frozenset({"write"})
+_ALL: Final = frozenset({"go on", "read", "write"})
+_OURS: Final = frozenset({"internal"})
+"""Commands between servers are in no version of the API that a client may insist on."""
+_TAKEN_BY: Final = {
+    "$audit": _ALL,
+    "$clusterTime": _ALL | _OURS,
+    "$readPreference": _READ,
+    "apiDeprecationErrors": _ALL,
+    "apiStrict": _ALL,
+    "apiVersion": _ALL,
+    "comment": _ALL | _OURS,
+    "lsid": _ALL | _OURS,
+    "rawData": _READ | _WRITE,
+    "readConcern": _READ,
+    "stmtId": frozenset[str](),
+    "stmtIds": frozenset[str](),
+    "txnNumber": _WRITE | _OURS,
+    "writeConcern": _WRITE,
+}
+"""Generic arguments, and which kinds of requests take them. `maxTimeMS` is told anew each time;
+numbers of statements are those of the client's command, and go with the statements."""
+
+
+def _wants_time(raw: bytes) -> bool:
+    return b"$$NOW" in raw or b"$$CLUSTER_TIME" in raw
+
+
+class Passthrough:
+    """What travels with each request made for one client's command.
+
+    Attributes:
+        connection: The client's: a shard in this process runs the request on its behalf.
+        body: The command as the client sent it.
+        op: The operation that the requests are part of; for a cursor, that of the latest getMore.
+        note_reply: Called with each reply as it came: the router keeps up with the shards' times.
+        moment: Gives the time that an operation has.
+
+    """
+
+    __slots__ = ("body", "connection", "moment", "note_reply", "op")
+
+    def __init__(
+        self,
+        connection: Connection,
+        body: Document,
+        op: Operation,
+        note_reply: Callable[[bytes], None] = lambda _: None,
+        moment: Callable[[Operation], tuple[DatetimeMS, Timestamp]] | None = None,
+    ) -> None:
+        self.note_reply = note_reply
+        self.moment = moment
+        self.connection = connection
+        self.body = body
+        self.op = op
+
+    @classmethod
+    def of(cls, request: Request) -> Passthrough:
+        """Take it from a command: from now on the router has a part in running it."""
+        request.op.forwarded = False
+        steps.CHECK.set(request.op.spend)
+        clock, moment = request.node.clock, request.node.moment
+        body = fix(request, clock)
+        return cls(
+            request.connection, body, request.op, partial(observe_cluster_time, clock), moment
+        )
+
+    def follow(self, op: Operation) -> None:
+        """Go on as a part of another operation: the getMore that fetches from the cursor now."""
+        self.op = op
+        if op.connection is not None:
+            self.connection = op.connection
+
+    # -- the fields ------------------------------------------------------------------------------
+
+    def reading(self, *own: str) -> Document:
+        """Return the fields of a request that reads, with those of the command named here."""
+        return self._fields("read", own)
+
+    def writing(self, *own: str) -> Document:
+        """Return the fields of a request that writes, with those of the command named here."""
+        return self._fields("write", own)
+
+    def internal(self, *own: str) -> Document:
+        """Return the fields of a command between servers, with those of the command named here."""
+        return self._fields("internal", own)
+
+    def going_on(self) -> Document:
+        """Return the fields of a getMore."""
+        return self._fields("go on", ())
+
+    def _fields(self, kind: str, own: Sequence[str]) -> Document:
+        body = self.body
+        fields: Document = {
+            name: body[name] for name, kinds in _TAKEN_BY.items() if name in body and kind in kinds
+        }
+        for name in own:
+            if name in body:
+                fields[name] = body[name]
+        if kind != "go on":
+            left = self.op.remaining_seconds()
+            if left is not None:
+                fields["maxTimeMS"] = max(1, int(left * 1000))
+        return fields
+
+    def own_fields(self, *without: str) -> Document:
+        """Return what the client's command says beside its generic arguments."""
+        return {
+            name: value
+            for name, value in self.body.items()
+            if name not in GENERIC_FIELDS and name not in without
+        }
+
+    # -- the requests ----------------------------------------------------------------------------
+
+    async def send(
+        self,
+        channel: Shard,
+        db: str,
+        command: Document,
+        routed: Routed | None = None,
+        sequences: Sequence[tuple[str, list[bytes]]] = (),
+    ) -> bytes:
+        """Send a command and return the reply's body as it came, ok or not."""
+        command = {**command, "$db": db}
+        body = bson_codec.encode(command)
+        if self.moment is not None and (
+            _wants_time(body) or any(map(_wants_time, chain(*(rows for _, rows in sequences))))
+        ):
+            now, time = self.moment(self.op)  # the same on all shards
+            command["runtimeConstants"] = {"localNow": now, "clusterTime": time}
+            body = bson_codec.encode(command)
+        raw = build_op_msg(1, 0, body, sequences=sequences)
+        message = Message(
+            raw,
+            1,
+            0,
+            OP_MSG,
+            0,
+            body,
+            list(sequences),
+            decoded=command,
+            routed=routed,
+            internal=True,
+        )
+        transaction: RoutedTransaction | None = self.op.transaction
+        if transaction is None:
+            reply = await channel.forward(self.connection, message)
+        else:
+            reply = await transaction.forward(self.connection, channel, message)
+        assert reply is not None, "the command wants a reply"
+        self.note_reply(reply)
+        return reply[BODY_AT:]
+
+    async def run(
+        self, channel: Shard, db: str, command: Document, routed: Routed | None = None
+    ) -> Document:
+        """Run a command and return its decoded reply, or raise its error."""
+        return decoded(await self.send(channel, db, command, routed))

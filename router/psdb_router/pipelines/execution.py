@@ -1,0 +1,362 @@
+"""Pipelines over several shards, and pipelines that touch collections of other shards.
+
+The shards run the beginning, each on what it owns; the router merges and runs the rest, with
+other collections read and written through the router's own routes. Shards never route.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from typing import Any, Final, TypeVar
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.shard_versions import Routed
+from psdb_base.values import MISSING, Document
+from psdb_query.collation.spec import Collation as Compiled
+from psdb_query.context import Collation, Env
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
+from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.stages.meta import with_scores
+from psdb_query.stages.model import Run
+from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
+from psdb_query.stages.table import STAGES
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.collections import IndexCache
+from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.catalog.targeting import shards_for
+from psdb_router.passthrough import Passthrough
+from psdb_router.pipelines.output import PipelineOutput
+from psdb_router.pipelines.row_ports import RowPorts
+from psdb_router.query_context import QueryContexts
+from psdb_router.reads.merged_cursors import Stream, open_streams
+from psdb_router.servers.shards import Shard
+from psdb_router.writes.sharded_writes import ShardedWriter
+from psdb_server.dispatch.operations import Operation
+from psdb_server.execution.scripting import Scripts
+from psdb_server.sessions.cursors import BatchSource
+from psdb_world.ports import World
+
+T = TypeVar("T")
+
+_BATCH_DOCUMENTS: Final = 1000
+
+
+class RouterPorts(RowPorts):
+    """What a pipeline over shards may use besides: other collections, scripts, spill files.
+
+    Attributes:
+        passthrough: Of the client's command; it knows the operation that runs the pipeline now.
+
+    """
+
+    def __init__(
+        self,
+        passthrough: Passthrough,
+        routing: RoutingTable,
+        contexts: QueryContexts,
+        writer: ShardedWriter,
+        world: World,
+        memory_bytes: int,
+    ) -> None:
+        super().__init__(world.random)
+        self.passthrough = passthrough
+        self.routing = routing
+        self.contexts = contexts
+        self.memory_bytes = memory_bytes
+        self.indexes = IndexCache(routing)
+        self.scripts: Scripts | None = None
+        self._disk = world.disk
+        self._output = PipelineOutput(passthrough, routing, writer, self.indexes, world.random)
+
+    @property
+    def op(self) -> Operation:
+        """The operation that runs the pipeline now: the aggregate, then each getMore."""
+        return self.passthrough.op
+
+    async def checkpoint(self, documents: int) -> None:
+        """Count work; see `Operation.checkpoint`."""
+        await self.op.checkpoint(documents)
+
+    async def apply(self, work: Callable[[], T]) -> T:
+        """Do work that calls scripts on the script thread."""
+        if self.scripts is None:
+            return work()
+        return await self.scripts.run(self.op, work)
+
+    def spill(self) -> SpillFile:
+        """Open temporary storage."""
+        from psdb_server.execution.spill import Spill
+
+        return Spill(self._disk, self._disk.open_nameless())
+
+    def foreign(self, database: str, collection: str) -> ForeignSource:
+        """Open another collection or view."""
+        return RouterForeign(self, database, collection)
+
+    def matching(
+        self,
+        database: str,
+        collection: str,
+        spec: Document,
+        env: Env,  # noqa: ARG002
+    ) -> AsyncIterator[Batch]:
+        """Read what a filter matches of a collection."""
+        return read_all(self, database, collection, spec)
+
+    async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:
+        """Replace a collection."""
+        await self._output.out(target, batches)
+
+    async def merge_key(self, target: Any) -> Any:
+        """Find by what documents are the same."""
+        return await self._output.merge_key(target)
+
+    async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
+        """Write a batch into a collection."""
+        return await self._output.merge(target, key, batch, env)
+
+
+class RouterForeign:
+    """Another collection, as `$lookup` on the router reads it: over the shards."""
+
+    def __init__(self, ports: RouterPorts, db: str, name: str) -> None:
+        self._ports = ports
+        self._db = db
+        self._name = name
+
+    async def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+        """Run a pipeline over it; a leading match without variables is left to the shards."""
+        leading = pipeline.leading()
+        is_text = leading.match is not None and leading.match.is_text
+        if is_text or any(stage.name == "$geoNear" for stage in pipeline.stages):
+            async for batch in self._search(pipeline, env):
+                yield batch
+            return
+        spec: Document = {}
+        if leading.match is not None and not _has_variables(leading.match.spec):
+            spec = leading.match.spec
+        source = read_all(self._ports, self._db, self._name, spec)
+        async for batch in pipeline.run(source, Run(self._ports, env)):
+            yield batch
+
+    def _search(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+        """Run a pipeline whose beginning needs the shards' indexes, as one of its own."""
+        let = {
+            name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
+            for name in sorted(pipeline.context.expressions.variables)
+        }
+        return run_pipeline(
+            self._ports,
+            {
+                "aggregate": self._name,
+                "pipeline": list(pipeline.spec),
+                "let": let,
+                "$db": self._db,
+                **self._ports.passthrough.reading("allowDiskUse", "collation"),
+            },
+        )
+
+    async def lookup(
+        self, path: str, values: list[Any], collation: Collation | None
+    ) -> Batch | None:
+        """Fetch by equality on the shards; None where they have no index for it."""
+        specs = await self._ports.indexes.of(self._db, self._name)
+        if not any(_serves(spec, path, collation) for spec in specs):
+            return None
+        found: Batch = []
+        async for batch in read_all(self._ports, self._db, self._name, {path: {"$in": values}}):
+            found += batch
+        return found
+
+
+def _serves(spec: Document, path: str, collation: Collation | None) -> bool:
+    """Tell whether an index finds all documents by equality of a path."""
+    first = next(iter(spec["key"].items()))
+    if first[0] != path or first[1] not in (1, -1):
+        return False
+    if any(spec.get(name) for name in ("hidden", "partialFilterExpression", "sparse")):
+        return False
+    own = spec.get("collation")
+    return (Compiled.parse(own) if own else None) == collation
+
+
+def _has_variables(spec: Any) -> bool:
+    return "$$" in repr(spec)
+
+
+async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> AsyncIterator[Batch]:
+    """Read what a filter matches of a collection, wherever it is."""
+    passthrough = ports.passthrough
+    command: Document = {"find": name, "filter": spec, **passthrough.reading()}
+    # The pipeline's own, whatever the collection's default is.
+    command["collation"] = passthrough.body.get("collation", {"locale": "simple"})
+    try:
+        streams = await ports.op.wait(_open_anywhere(ports, db, name, command))
+    except MongoError as error:
+        if "resolvedView" not in error.extra:
+            raise
+        async for batch in _read_view(ports, db, name, error.extra["resolvedView"], spec):
+            yield batch
+        return
+    for stream in streams:
+        try:
+            async for batch in documents_of(stream, ports):
+                yield batch
+        finally:
+            await stream.close()
+
+
+async def _open_anywhere(ports: RouterPorts, db: str, name: str, command: Document) -> list[Stream]:
+    """Open a find on all shards that have to do with it."""
+
+    async def once() -> list[Stream]:
+        found = await ports.routing.find(db, name)
+        targets: list[tuple[Shard, Routed | None]]
+        if isinstance(found, ChunkMap):
+            shards = shards_for(ports.contexts, found, command["filter"], {**command, "$db": db})
+            targets = await ports.routing.endpoints(found, shards)
+        else:
+            targets = [(found.channel, found.routed)]
+        return (await open_streams(ports.passthrough, db, command, targets))[0]
+
+    return await until_fresh(ports.routing, f"{db}.{name}", once)
+
+
+async def _read_view(
+    ports: RouterPorts, db: str, name: str, view: Document, spec: Document
+) -> AsyncIterator[Batch]:
+    """Read what a filter matches of a view over sharded collections: run its pipeline here."""
+    passthrough = ports.passthrough
+    given, own = passthrough.body.get("collation"), view.get("collation")
+    if (Compiled.parse(given) if given else None) != (Compiled.parse(own) if own else None):
+        raise MongoError(
+            Code.OPTION_NOT_SUPPORTED_ON_VIEW,
+            f"Cannot override a view's default collation: {db}.{name}",
+        )
+    base = view["ns"].partition(".")[2]
+    body: Document = {
+        "aggregate": base,
+        "pipeline": [*view["pipeline"], {"$match": spec}],
+        "$db": db,
+        **passthrough.reading("allowDiskUse", "collation"),
+    }
+    async for batch in run_pipeline(ports, body):
+        yield batch
+
+
+async def run_pipeline(ports: RouterPorts, body: Document) -> AsyncIterator[Batch]:
+    """Run the pipeline of an aggregate over whatever shards it takes."""
+    db, name = body["$db"], body["aggregate"]
+    context, env = ports.contexts.for_command(body, ports.op)
+    compiled = compile_pipeline(body["pipeline"], context, database=db, collection=name)
+
+    async def once() -> AsyncIterator[Batch]:
+        found = await ports.routing.find(db, name)
+        shards = target_shards(ports.contexts, found, compiled, body)
+        return await open_pipeline(ports, body, found, shards, split_pipeline(compiled), env)
+
+    async for batch in await until_fresh(ports.routing, f"{db}.{name}", once):
+        yield batch
+
+
+async def documents_of(stream: Stream, ports: RouterPorts) -> AsyncIterator[Batch]:
+    """Give a stream's documents in batches."""
+    while True:
+        if not stream.batch and not stream.at_end:
+            await ports.op.wait(stream.fill())
+        if not stream.batch:
+            return
+        batch = with_scores([bson_codec.decode(raw) for raw in stream.batch])
+        stream.batch.clear()
+        stream.ask()
+        yield batch
+
+
+class RoutedSource(BatchSource):
+    """A cursor's source over a pipeline on the router; its work is that of who fetches."""
+
+    def __init__(self, ports: RouterPorts, batches: AsyncIterator[Batch]) -> None:
+        super().__init__(_encoded(ports, batches))
+        self._ports = ports
+
+    async def fetch(self, op: Operation, count: int) -> list[bytes]:
+        """Return up to `count` documents."""
+        self._ports.passthrough.follow(op)
+        return await super().fetch(op, count)
+
+
+def target_shards(
+    contexts: QueryContexts, found: ChunkMap | Target, compiled: Pipeline, body: Document
+) -> list[str]:
+    if isinstance(found, Target):
+        return [found.shard]
+    source = compiled.source_stage
+    if source is not None:
+        return found.owners if STAGES[source.name].on_every_shard else found.owners[:1]
+    match = compiled.leading().match
+    return shards_for(contexts, found, match.spec if match is not None else {}, body)
+
+
+async def open_pipeline(
+    ports: RouterPorts,
+    body: Document,
+    found: ChunkMap | Target,
+    shards: list[str],
+    split: SplitPipeline,
+    env: Env,
+) -> AsyncIterator[Batch]:
+    """Open the shards' part and put the router's part behind it."""
+    run = Run(
+        ports,
+        env,
+        allow_disk_use=bool(body.get("allowDiskUse", True)),
+        memory_bytes=ports.memory_bytes,
+        scripted=ports.scripts is not None,
+    )
+    if type(body["aggregate"]) is not str:
+        return split.merger.run(_nothing(), run)  # such as $documents
+    command: Document = {
+        "aggregate": body["aggregate"],
+        "pipeline": split.shard_pipeline,
+        "cursor": {"batchSize": _BATCH_DOCUMENTS},
+        "fromRouter": True,
+        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
+        **ports.passthrough.reading(),
+    } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
+    targets: list[tuple[Shard, Routed | None]]
+    if isinstance(found, ChunkMap):
+        targets = await ports.routing.endpoints(found, shards)
+    else:
+        targets = [(found.channel, found.routed)]
+    streams, _missing = await ports.op.wait(
+        open_streams(ports.passthrough, body["$db"], command, targets)
+    )
+    merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
+    return split.merger.run(_closing(merged, streams), run)
+
+
+async def _closing(merged: AsyncIterator[Batch], streams: list[Stream]) -> AsyncIterator[Batch]:
+    try:
+        async for batch in merged:
+            yield batch
+    finally:
+        for stream in streams:
+            await stream.close()
+
+
+async def _nothing() -> AsyncIterator[Batch]:
+    batches: tuple[Batch, ...] = ()
+    for batch in batches:
+        yield batch
+
+
+async def _encoded(ports: RouterPorts, batches: AsyncIterator[Batch]) -> AsyncIterator[list[bytes]]:
+    async for batch in batches:
+        for at in range(0, len(batch), YIELD_DOCUMENTS):
+            yield [bson_codec.encode(document) for document in batch[at : at + YIELD_DOCUMENTS]]
+            await ports.checkpoint(YIELD_DOCUMENTS)

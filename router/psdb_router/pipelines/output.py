@@ -1,0 +1,174 @@
+"""What `$out` and `$merge` write when a pipeline runs on the router."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.collation.spec import Collation
+from psdb_query.context import Env
+from psdb_query.stages.output import MergeKey, MergeStatement, MergeTarget, OutTarget, not_updated
+from psdb_query.stages.ports import Batch
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.passthrough import Passthrough
+from psdb_router.writes.sharded_writes import ShardedWriter, WriteRun
+from psdb_router.writes.statements import Result, Write
+from psdb_server.arguments.namespaces import OUT_PREFIX
+from psdb_server.arguments.out_target import replacement_options
+from psdb_world.ports import Random
+
+_UNIT_DOCUMENTS: Final = 256
+SIMPLE: Final = {"locale": "simple"}
+
+
+class PipelineOutput:
+    """Writes the results of one pipeline through the router's own write path."""
+
+    def __init__(
+        self,
+        passthrough: Passthrough,
+        routing: RoutingTable,
+        writer: ShardedWriter,
+        indexes: IndexCache,
+        random: Random,
+    ) -> None:
+        self._passthrough = passthrough
+        self._routing = routing
+        self._writer = writer
+        self._indexes = indexes
+        self._random = random
+
+    async def out(self, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
+        """Fill a temporary collection on the primary shard, then rename it over the target."""
+        db = target.database
+        found = await self._routing.find(db, target.collection, create=True)
+        if isinstance(found, ChunkMap):
+            raise MongoError(
+                28769, f"namespace '{found.ns}' is sharded so it can't be used for $out"
+            )
+        home = await self._routing.primary_target(db, create=True)
+        name = f"{OUT_PREFIX}{self._random.uuid().hex()}"
+        listed = await home.channel.command(
+            db, {"listCollections": 1, "filter": {"name": target.collection}}
+        )
+        old = next(iter(listed["cursor"]["firstBatch"]), None)
+        options = replacement_options(target, None if old is None else old["options"])
+        await home.channel.command(db, {"create": name, **options})
+        try:
+            if old is not None:
+                specs = await list_indexes(home.channel, db, target.collection)
+                there = [spec["name"] for spec in await list_indexes(home.channel, db, name)]
+                specs = [
+                    {"collation": SIMPLE, **spec} for spec in specs if spec["name"] not in there
+                ]  # what is listed without a collation must not take over the collection's
+                if specs:
+                    await home.channel.command(db, {"createIndexes": name, "indexes": specs})
+            async for batch in batches:
+                for at in range(0, len(batch), _UNIT_DOCUMENTS):
+                    part = batch[at : at + _UNIT_DOCUMENTS]
+                    await self._insert(db, name, part)
+                    await self._passthrough.op.checkpoint(len(part))
+            self._passthrough.op.check()
+            fields: Document = {"to": f"{db}.{target.collection}", "dropTarget": True}
+            if found.moved is None:
+                await home.channel.command("admin", {"renameCollection": f"{db}.{name}", **fields})
+            else:
+                await rename_tracked(self._routing, self._random, f"{db}.{name}", fields)
+        except BaseException:
+            await home.channel.command(db, {"drop": name})
+            raise
+
+    async def _insert(self, db: str, name: str, batch: list[Document]) -> None:
+        result = await self._run(db, name, _inserts(batch), ordered=True)
+        for _index, error in result.errors:
+            raise error
+
+    async def _run(self, db: str, name: str, writes: list[Write], *, ordered: bool) -> Result:
+        passthrough = self._passthrough
+        options: Document = {"ordered": ordered}
+        if "bypassDocumentValidation" in passthrough.body:
+            options["bypassDocumentValidation"] = passthrough.body["bypassDocumentValidation"]
+        return await WriteRun(self._writer, passthrough, db, name, options).all(writes)
+
+    async def merge_key(self, target: MergeTarget) -> MergeKey:
+        """Find by what documents are the same; there has to be a unique index for it."""
+        db, name, on = target.database, target.collection, target.on
+        found = await self._routing.find(db, name, create=True)
+        names = found.pattern.names if isinstance(found, ChunkMap) else ()
+        whole = tuple(dict.fromkeys(("_id", *names)))
+        if on is None or sorted(on) == sorted(whole):
+            return MergeKey(whole)
+        for spec in await self._indexes.of(db, name):
+            unique = spec.get("unique") or spec["name"] == "_id_"
+            if (
+                unique
+                and sorted(spec["key"]) == sorted(on)
+                and "partialFilterExpression" not in spec
+                and Collation.parse(spec.get("collation", SIMPLE)) == target.collation
+            ):
+                return MergeKey(on, bool(spec.get("sparse")))
+        raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
+
+    async def merge(
+        self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
+    ) -> MongoError | None:
+        """Write a batch into the target as `$merge` says; return the first error of a statement."""
+        failed: MongoError | None = None
+        statements = target.statements(batch, env, key)
+        for at in range(0, len(statements), _UNIT_DOCUMENTS):
+            part = statements[at : at + _UNIT_DOCUMENTS]
+            error = await self._merge_part(target, part)
+            failed = failed or error
+            await self._passthrough.op.checkpoint(len(part))
+        return failed
+
+    async def _merge_part(
+        self, target: MergeTarget, statements: list[MergeStatement]
+    ) -> MongoError | None:
+        """Write some documents, all of them though one may fail."""
+        collation = SIMPLE if target.collation is None else target.collation.document()
+        if statements[0].kind == "insert":
+            writes = _inserts([statement.document for statement in statements])
+        else:
+            writes = [
+                Write(number, "update", _update(statement, collation))
+                for number, statement in enumerate(statements)
+            ]
+        result = await self._run(target.database, target.collection, writes, ordered=False)
+        for _index, error in result.errors:
+            return not_updated(error)
+        if statements[0].must_match and result.matched < len(statements):
+            return MongoError(
+                Code.MERGE_STAGE_NO_MATCHING_DOCUMENT,
+                "$merge could not find a matching document in the target collection for at least "
+                "one document in the source collection",
+            )
+        return None
+
+
+def _inserts(batch: list[Document]) -> list[Write]:
+    return [
+        Write(number, "insert", document, bson_codec.encode(document))
+        for number, document in enumerate(batch)
+    ]
+
+
+def _update(statement: MergeStatement, collation: Document) -> Document:
+    """Return a statement as an update command has it."""
+    spec: Document = {
+        "q": statement.filter,
+        "u": statement.update,
+        "multi": False,
+        "upsert": statement.upsert,
+        "collation": collation,
+    }
+    if statement.constants is not None:
+        spec["c"] = statement.constants
+    if statement.supplied:
+        spec["upsertSupplied"] = True
+    return spec

@@ -1,0 +1,60 @@
+"""Compile contexts and variable environments for queries that the router evaluates itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from bson.datetime_ms import DatetimeMS
+from bson.timestamp import Timestamp
+
+from psdb_base.values import Document
+from psdb_query.context import CompileContext, Env, make_env
+from psdb_server.auth.ownership import roles_of
+from psdb_server.dispatch.operations import Operation
+from psdb_world.ports import Random
+
+if TYPE_CHECKING:
+    from psdb_server.execution.scripting import Scripts
+
+
+class QueryContexts:
+    """Creates the context in which the router compiles a filter, update or pipeline.
+
+    Args:
+        random: The source of `$rand` and `$sampleRate`.
+        scripts: Creates a JavaScript engine for one operation; returns None if scripting is off.
+        moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
+
+    """
+
+    def __init__(
+        self,
+        random: Random,
+        scripts: Callable[[], Scripts | None],
+        moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
+    ) -> None:
+        self._random = random
+        self._scripts = scripts
+        self._moment = moment
+
+    def for_command(
+        self, body: Document, op: Operation | None = None
+    ) -> tuple[CompileContext, Env]:
+        """Return the compile context and the variables for a command's collation and `let`."""
+        from psdb_query.collation.spec import Collation
+
+        collation, let = body.get("collation"), body.get("let")
+        context = CompileContext(
+            collation=Collation.parse(collation) if collation else None,
+            variables=frozenset(let or ()),
+            random=self._random.random,
+            api_strict=bool(body.get("apiStrict", False)),
+            javascript=self._scripts(),
+        )
+        env = make_env(*self._moment(op), user_roles=roles_of(op))
+        if let:
+            from psdb_query.expressions.variables import evaluate_let
+
+            env.update(evaluate_let(let, context, env))
+        return context, env

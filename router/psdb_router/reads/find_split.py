@@ -1,0 +1,88 @@
+"""Splits a multi-shard `find` into the command for the shards and the merge on the router."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from psdb_base.limits import FIRST_BATCH_COUNT
+from psdb_base.values import Document
+from psdb_query.context import CompileContext, Env
+from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score
+from psdb_router.passthrough import Passthrough
+from psdb_router.query_context import QueryContexts
+from psdb_router.reads.merged_cursors import Key
+from psdb_server.arguments.numbers import sum_of
+
+if TYPE_CHECKING:
+    from psdb_query.filters.filter import Near
+
+
+def split_find(
+    contexts: QueryContexts, passthrough: Passthrough
+) -> tuple[Key | None, Any, Document]:
+    """Return the merge's key, the final projection, and the command for each shard."""
+    body = passthrough.body
+    context, env = contexts.for_command(body)
+    command = passthrough.own_fields("skip", "limit", "singleBatch") | passthrough.reading()
+    command[WHOLE_SHAPE] = hash_of(shape_of_command(body, body["$db"]))
+    limit, skip = int(body.get("limit", 0)), int(body.get("skip", 0))
+    if limit:
+        command["limit"] = sum_of(limit, skip)
+        if "batchSize" not in command:
+            command["batchSize"] = min(limit + skip, FIRST_BATCH_COUNT) + 1
+    elif skip and "batchSize" in command:
+        command["batchSize"] = sum_of(command["batchSize"], skip)
+    key, shape, near = None, None, None
+    sort = body.get("sort")
+    if sort and "$natural" not in sort:
+        from psdb_query.sorting import compile_sort
+
+        sorter = compile_sort(sort, context)
+        key = lambda document: sorter.key(document, _scored(document, env))  # noqa: E731
+    elif not sort:
+        key = _near_key(body.get("filter", {}), context)
+    if key is not None and body.get("projection"):
+        from psdb_query.filters import compile_filter
+        from psdb_query.projection import compile_projection
+
+        del command["projection"]  # it may take away what the order rests on
+        chosen = compile_filter(body.get("filter", {}), context)
+        projection = compile_projection(body["projection"], context, chosen)
+        if {"geoNearDistance", "geoNearPoint"} & projection.needs_meta:
+            near = chosen.near
+        shape = lambda document: projection.apply(  # noqa: E731
+            _without_score(document), _scored(document, env, near)
+        )
+    if key is not None and asks_for_score((sort, body.get("projection"))):
+        # The shards know the scores: they come along as a field that nobody sees.
+        command["projection"] = {SCORE_FIELD: {"$meta": "textScore"}}
+        shape = shape or _without_score
+    return key, shape, command
+
+
+def _scored(document: Document, env: Env, near: Near | None = None) -> Env:
+    """Return an environment with a shard's score of a document, or its distance from a point."""
+    if near is not None:
+        return {**env, META: near.meta(document)}
+    if SCORE_FIELD not in document:
+        return env
+    return {**env, META: {"textScore": document[SCORE_FIELD]}}
+
+
+def _without_score(document: Document) -> Document:
+    if SCORE_FIELD not in document:
+        return document
+    return {name: value for name, value in document.items() if name != SCORE_FIELD}
+
+
+def _near_key(spec: Document, context: CompileContext) -> Key | None:
+    """Return the distance of a `$near`, by which its documents are merged."""
+    if not any("near" in str(value) for value in spec.values()):
+        return None
+    from psdb_query.filters import compile_filter
+
+    near = compile_filter(spec, context).near
+    if near is None:
+        return None
+    return lambda document: near.distance(document) or 0.0

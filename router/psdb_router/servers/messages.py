@@ -1,0 +1,69 @@
+"""Reading the replies of shards raw, and the router that a request has reached."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.dispatch.replies import read_cluster_time
+from psdb_wire.channel import error_of, raise_for
+from psdb_wire.frames import Message, append_fields
+from psdb_world.hybrid_clock import HybridClock
+
+NOT_OK: Final = b"\x01ok\x00\0\0\0\0\0\0\0\0"
+ARRAYS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
+"""Where the write commands have their statements."""
+_TIMES: Final = ("$clusterTime", "operationTime")
+
+
+def as_forwarded(message: Message) -> bytes:
+    """Return a client's message as a shard gets it: with what it relies on behind its fields."""
+    behind = b"" if message.routed is None else message.routed.elements
+    if message.own is not None:
+        behind += bson_codec.encode(message.own)[4:-1]
+    return append_fields(message.raw, behind) if behind else message.raw
+
+
+def observe_cluster_time(clock: HybridClock, reply: bytes) -> None:
+    """Advance the clock to a reply's cluster time, so that no later reply reports less."""
+    time = read_cluster_time(reply)
+    if time > clock.number:
+        clock.observe_number(time)
+
+
+def is_error(body: bytes) -> bool:
+    """Tell whether a reply's body is an error, which begins with `ok: 0`."""
+    return body[4:16] == NOT_OK
+
+
+def decoded(body: bytes) -> Document:
+    """Decode a reply's body; raise the error it tells of."""
+    return raise_for(bson_codec.decode(body))
+
+
+def without_times(document: Document) -> Document:
+    """Return a reply without `ok` and the cluster's times."""
+    return {name: value for name, value in document.items() if name not in ("ok", *_TIMES)}
+
+
+def read_batch(body: bytes) -> tuple[int, list[bytes]]:
+    """Return cursor id and raw documents of a cursor's reply.
+
+    Raises:
+        MongoError: The error of a reply that is not ok.
+
+    """
+    if is_error(body):
+        raise error_of(bson_codec.decode(body))
+    cursor = next((value for name, _, value in bson_codec.fields(body) if name == "cursor"), None)
+    if cursor is None:
+        raise MongoError(Code.PROTOCOL_ERROR, "a cursor was expected")
+    cursor_id, batch = 0, b""
+    for name, _kind, value in bson_codec.fields(cursor):
+        if name == "id":
+            cursor_id = int.from_bytes(value, "little", signed=True)
+        elif name in ("firstBatch", "nextBatch"):
+            batch = value
+    return cursor_id, [value for _name, _kind, value in bson_codec.fields(batch)]

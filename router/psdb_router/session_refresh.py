@@ -1,0 +1,43 @@
+"""Keeps sessions with open cursors alive on the shards.
+
+A shard ends a session that it has not heard from, and the session's cursors with it. A client may
+use its session on other shards only, so the router periodically sends `refreshSessions` to all.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.cursors import CursorDirectory
+from psdb_server.sessions.logical import LogicalSessions
+from psdb_world.ports import Clock
+
+REFRESH_SECONDS: Final = 300.0
+SESSIONS_PER_COMMAND: Final = 10_000
+
+
+class SessionRefresher:
+    def __init__(
+        self,
+        clock: Clock,
+        routing: RoutingTable,
+        sessions: LogicalSessions,
+        cursors: CursorDirectory,
+    ) -> None:
+        self._clock = clock
+        self._routing = routing
+        self._sessions = sessions
+        self._cursors = cursors
+        self._refreshed = clock.monotonic()
+
+    async def refresh_if_due(self) -> None:
+        if self._clock.monotonic() - self._refreshed < REFRESH_SECONDS:
+            return
+        self._refreshed = self._clock.monotonic()
+        with_cursors = self._cursors.sessions()
+        lsids = [lsid.document for lsid in self._sessions.last_use if lsid in with_cursors]
+        for _, shard in await self._routing.shards() if lsids else ():
+            for at in range(0, len(lsids), SESSIONS_PER_COMMAND):
+                batch = lsids[at : at + SESSIONS_PER_COMMAND]
+                await shard.command("admin", {"refreshSessions": batch})

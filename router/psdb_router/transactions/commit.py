@@ -1,0 +1,43 @@
+"""Commit steps that client transactions and internal transactions of the router share."""
+
+from __future__ import annotations
+
+import asyncio
+
+from psdb_base.errors import MongoError
+from psdb_base.values import Document
+from psdb_router.transactions.sessions import RoutedTransaction, abort_parts
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES
+
+
+async def commit_own(transaction: RoutedTransaction, concern: Document) -> Document:
+    """Commit a transaction that the router has begun by itself; return the shard's reply."""
+    transaction.ended = True
+    written = transaction.written
+    await confirm_reads(transaction)
+    if not written:
+        return {}
+    command: Document = {"commitTransaction": 1}
+    if len(written) > 1:
+        command = {
+            "coordinateCommitTransaction": 1,
+            "participants": transaction.commit_participants(),
+        }
+    return await written[0].channel.command("admin", {**command, **transaction.fields(), **concern})
+
+
+async def confirm_reads(transaction: RoutedTransaction) -> None:
+    """End the parts that have only read; where one cannot confirm that, nothing is committed."""
+    readers = [part for part in transaction.parts.values() if part.begun and not part.writes]
+    if not readers:
+        return
+    commit: Document = {"commitTransaction": 1, **transaction.fields()}
+    try:
+        await asyncio.gather(*(part.channel.command("admin", commit) for part in readers))
+    except MongoError as error:
+        if error.code in RETRYABLE_CODES:
+            raise  # it may be asked again
+        transaction.refused = error
+        await abort_parts(transaction)
+        raise
+    transaction.are_reads_confirmed = True
