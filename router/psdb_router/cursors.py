@@ -50,7 +50,7 @@ class CursorOwners:
         self.total += cursor_id not in self._owners
         self._owners[cursor_id] = _Owner(channel, lsid, self._clock.monotonic())
 
-    def follow_shards(self, reply: bytes | None, returned: dict[str, str]) -> None:
+    def mark_change_stream(self, reply: bytes | None, returned: dict[str, str]) -> None:
         """Note that the cursor which a reply opened is a change stream of the only shard."""
         cursor = None if reply is None else read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
@@ -60,19 +60,19 @@ class CursorOwners:
         """Return `RoutingTable.returned` as it was when a change stream was opened."""
         return self._streams.get(cursor_id, {})
 
-    def follows_shards(self, cursor_id: int) -> bool:
+    def is_change_stream(self, cursor_id: int) -> bool:
         """Tell whether a cursor has to end when there is another shard."""
         return cursor_id in self._streams
 
     def owner(self, cursor_id: int) -> Shard | None:
         """Return where a cursor lives, None for an unknown one."""
-        found = self._owners.get(cursor_id)
-        return None if found is None else found.channel
+        owner = self._owners.get(cursor_id)
+        return None if owner is None else owner.channel
 
     def session_of(self, cursor_id: int) -> SessionId | None:
         """Return the session that a cursor is of."""
-        found = self._owners.get(cursor_id)
-        return None if found is None else found.lsid
+        owner = self._owners.get(cursor_id)
+        return None if owner is None else owner.lsid
 
     def forget(self, cursor_id: int) -> None:
         """Note that a cursor is closed."""
@@ -81,7 +81,7 @@ class CursorOwners:
 
     def sessions(self) -> set[SessionId]:
         """Return the sessions that have cursors."""
-        return {one.lsid for one in self._owners.values() if one.lsid is not None}
+        return {owner.lsid for owner in self._owners.values() if owner.lsid is not None}
 
     def expire(self, sessions: Container[SessionId]) -> None:
         """Forget cursors that the shards must have closed: with their session, or for idleness.
@@ -91,8 +91,8 @@ class CursorOwners:
 
         """
         horizon = self._clock.monotonic() - 2 * CURSOR_IDLE_SECONDS_MAX
-        for cursor_id, one in list(self._owners.items()):
-            if one.used < horizon and (one.lsid is None or one.lsid not in sessions):
+        for cursor_id, owner in list(self._owners.items()):
+            if owner.used < horizon and (owner.lsid is None or owner.lsid not in sessions):
                 self.forget(cursor_id)
 
 

@@ -43,8 +43,10 @@ class Forwarder:
         return reply
 
     async def forward_to(
-        self, request: Request, shard: str, found: ChunkMap, *, opens_cursor: bool = False
+        self, request: Request, shard: str, chunk_map: ChunkMap, *, opens_cursor: bool = False
     ) -> bytes | None:
         """Forward the client's message to the named shard of a sharded collection."""
         channel = await self._routing.shard(shard)
-        return await self.forward(request, channel, found.routed(shard), opens_cursor=opens_cursor)
+        return await self.forward(
+            request, channel, chunk_map.routed(shard), opens_cursor=opens_cursor
+        )

@@ -10,19 +10,19 @@ from psdb_router.transactions.sessions import (
     RoutedTransaction,
     RoutedTransactions,
     code_of,
-    with_token,
+    with_recovery_token,
 )
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING
 
 
-def runs_here(command: Command) -> bool:
+def is_router_command(command: Command) -> bool:
     """Tell whether a command is the router's own."""
     return not command.forwarded
 
 
-def in_time(run: Run) -> Run:
+def enforce_time_limit(run: Run) -> Run:
     """Return what runs a command so that no server it asks keeps it beyond its time."""
 
     async def limited(request: Request) -> Any:
@@ -36,7 +36,7 @@ def is_statement(command: Command) -> bool:
     return command.name not in ENDING
 
 
-def as_part(transactions: RoutedTransactions, pins: Pins, run: Run) -> Run:
+def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -> Run:
     """Run a command as a part of its transaction, which an error of the router's own ends too."""
 
     async def part(request: Request) -> Any:
@@ -44,17 +44,17 @@ def as_part(transactions: RoutedTransactions, pins: Pins, run: Run) -> Run:
         if request.connection.is_balanced:
             pins.pin_transaction(request.connection, transaction)
         try:
-            reply = await _once_more_if_too_early(request, transaction, run)
+            reply = await _run_with_snapshot_retry(request, transaction, run)
         except MongoError as error:
-            transaction.refused = error
+            transaction.abort_cause = error
             await transactions.abort(transaction)
             raise
-        return with_token(reply, transaction)
+        return with_recovery_token(reply, transaction)
 
     return part
 
 
-async def _once_more_if_too_early(
+async def _run_with_snapshot_retry(
     request: Request, transaction: RoutedTransaction, run: Run
 ) -> Any:
     """Run a statement; the first one again where a shard has kept nothing of the chosen time."""
@@ -63,11 +63,11 @@ async def _once_more_if_too_early(
     except MongoError as error:
         if error.code != Code.SNAPSHOT_TOO_OLD or not request.generic.start_transaction:
             raise
-        if not await transaction.begin_anew():
+        if not await transaction.restart():
             raise
     else:
         if code_of(reply) != Code.SNAPSHOT_TOO_OLD or not request.generic.start_transaction:
             return reply
-        if not await transaction.begin_anew():
+        if not await transaction.restart():
             return reply
     return await run(request)

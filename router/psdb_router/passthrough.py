@@ -23,7 +23,7 @@ from psdb_base.values import Document
 from psdb_query import steps
 from psdb_router.servers.messages import decoded, observe_cluster_time
 from psdb_router.servers.shards import Shard
-from psdb_router.snapshot_reads import fix
+from psdb_router.snapshot_reads import pin_snapshot_time
 from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
@@ -33,30 +33,30 @@ from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
-_ALL: Final = frozenset({"go on", "read", "write"})
-_OURS: Final = frozenset({"internal"})
+_ALL: Final = frozenset({"getMore", "read", "write"})
+_INTERNAL: Final = frozenset({"internal"})
 """Commands between servers are in no version of the API that a client may insist on."""
-_TAKEN_BY: Final = {
+_REQUEST_KINDS: Final = {
     "$audit": _ALL,
-    "$clusterTime": _ALL | _OURS,
+    "$clusterTime": _ALL | _INTERNAL,
     "$readPreference": _READ,
     "apiDeprecationErrors": _ALL,
     "apiStrict": _ALL,
     "apiVersion": _ALL,
-    "comment": _ALL | _OURS,
-    "lsid": _ALL | _OURS,
+    "comment": _ALL | _INTERNAL,
+    "lsid": _ALL | _INTERNAL,
     "rawData": _READ | _WRITE,
     "readConcern": _READ,
     "stmtId": frozenset[str](),
     "stmtIds": frozenset[str](),
-    "txnNumber": _WRITE | _OURS,
+    "txnNumber": _WRITE | _INTERNAL,
     "writeConcern": _WRITE,
 }
 """Generic arguments, and which kinds of requests take them. `maxTimeMS` is told anew each time;
 numbers of statements are those of the client's command, and go with the statements."""
 
 
-def _wants_time(raw: bytes) -> bool:
+def _uses_current_time(raw: bytes) -> bool:
     return b"$$NOW" in raw or b"$$CLUSTER_TIME" in raw
 
 
@@ -94,12 +94,12 @@ class Passthrough:
         request.op.forwarded = False
         steps.CHECK.set(request.op.spend)
         clock, moment = request.node.clock, request.node.moment
-        body = fix(request, clock)
+        body = pin_snapshot_time(request, clock)
         return cls(
             request.connection, body, request.op, partial(observe_cluster_time, clock), moment
         )
 
-    def follow(self, op: Operation) -> None:
+    def attach(self, op: Operation) -> None:
         """Go on as a part of another operation: the getMore that fetches from the cursor now."""
         self.op = op
         if op.connection is not None:
@@ -107,37 +107,39 @@ class Passthrough:
 
     # -- the fields ------------------------------------------------------------------------------
 
-    def reading(self, *own: str) -> Document:
+    def for_read(self, *extra: str) -> Document:
         """Return the fields of a request that reads, with those of the command named here."""
-        return self._fields("read", own)
+        return self._fields("read", extra)
 
-    def writing(self, *own: str) -> Document:
+    def for_write(self, *extra: str) -> Document:
         """Return the fields of a request that writes, with those of the command named here."""
-        return self._fields("write", own)
+        return self._fields("write", extra)
 
-    def internal(self, *own: str) -> Document:
+    def for_internal(self, *extra: str) -> Document:
         """Return the fields of a command between servers, with those of the command named here."""
-        return self._fields("internal", own)
+        return self._fields("internal", extra)
 
-    def going_on(self) -> Document:
+    def for_get_more(self) -> Document:
         """Return the fields of a getMore."""
-        return self._fields("go on", ())
+        return self._fields("getMore", ())
 
-    def _fields(self, kind: str, own: Sequence[str]) -> Document:
+    def _fields(self, kind: str, extra: Sequence[str]) -> Document:
         body = self.body
         fields: Document = {
-            name: body[name] for name, kinds in _TAKEN_BY.items() if name in body and kind in kinds
+            name: body[name]
+            for name, kinds in _REQUEST_KINDS.items()
+            if name in body and kind in kinds
         }
-        for name in own:
+        for name in extra:
             if name in body:
                 fields[name] = body[name]
-        if kind != "go on":
-            left = self.op.remaining_seconds()
-            if left is not None:
-                fields["maxTimeMS"] = max(1, int(left * 1000))
+        if kind != "getMore":
+            remaining = self.op.remaining_seconds()
+            if remaining is not None:
+                fields["maxTimeMS"] = max(1, int(remaining * 1000))
         return fields
 
-    def own_fields(self, *without: str) -> Document:
+    def command_fields(self, *without: str) -> Document:
         """Return what the client's command says beside its generic arguments."""
         return {
             name: value
@@ -159,7 +161,8 @@ class Passthrough:
         command = {**command, "$db": db}
         body = bson_codec.encode(command)
         if self.moment is not None and (
-            _wants_time(body) or any(map(_wants_time, chain(*(rows for _, rows in sequences))))
+            _uses_current_time(body)
+            or any(map(_uses_current_time, chain(*(rows for _, rows in sequences))))
         ):
             now, time = self.moment(self.op)  # the same on all shards
             command["runtimeConstants"] = {"localNow": now, "clusterTime": time}

@@ -10,7 +10,7 @@ from bson.binary import Binary
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_router.servers.messages import ARRAYS
+from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.servers.shards import Shard
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
@@ -35,7 +35,7 @@ class QuerySampler:
         self.analyzers: dict[str, Document] = {}
         self._taken: list[Document] = []
 
-    def look_at(self, request: Request) -> None:
+    def sample(self, request: Request) -> None:
         """Take a command if it is its turn; of a batch, the first statement."""
         name, world = request.command.name, self._world
         analyzer = self.analyzers.get(f"{request.db}.{request.target}")
@@ -46,8 +46,8 @@ class QuerySampler:
         command = {key: value for key, value in request.body.items() if key not in GENERIC_FIELDS}
         for key, raws in request.message.sequences:
             command[key] = [bson_codec.decode(raw) for raw in raws[:1]]
-        if type(command.get(ARRAYS.get(name, ""))) is list:
-            command[ARRAYS[name]] = command[ARRAYS[name]][:1]
+        if type(command.get(STATEMENT_FIELDS.get(name, ""))) is list:
+            command[STATEMENT_FIELDS[name]] = command[STATEMENT_FIELDS[name]][:1]
         if len(bson_codec.encode(command)) <= _SAMPLE_BYTES_MAX:
             self._taken.append(
                 {

@@ -22,7 +22,12 @@ from psdb_router.fast_path.selection import FastPathSelector
 from psdb_router.fast_path.transactions import TransactionFastPath
 from psdb_router.forwarder import Forwarder
 from psdb_router.heartbeat import Heartbeat
-from psdb_router.middleware import as_part, in_time, is_statement, runs_here
+from psdb_router.middleware import (
+    enforce_time_limit,
+    is_router_command,
+    is_statement,
+    run_in_transaction,
+)
 from psdb_router.pins import Pins
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import QuerySampler
@@ -101,9 +106,11 @@ class Router(Node):
             handle=self.handle,
         )
         self._fast_paths = FastPathSelector(routing, relay, TransactionFastPath(self.transactions))
-        in_transaction = partial(as_part, self.transactions, self._pins)
+        in_transaction = partial(run_in_transaction, self.transactions, self._pins)
         self.compose(
-            MiddlewareStack(layers=(Middleware("time limit", in_time, runs_here),)),
+            MiddlewareStack(
+                layers=(Middleware("time limit", enforce_time_limit, is_router_command),)
+            ),
             MiddlewareStack(layers=(Middleware("transaction", in_transaction, is_statement),)),
         )
 
@@ -178,7 +185,7 @@ class Router(Node):
 
     async def parameter(self, name: str) -> Any:
         """Return a parameter; the config server holds the feature compatibility version."""
-        if name == "featureCompatibilityVersion" and not self.routing.config.is_away():
+        if name == "featureCompatibilityVersion" and not self.routing.config.lacks_primary():
             return (await self.routing.config.command("admin", {"getParameter": 1, name: 1}))[name]
         return await super().parameter(name)
 

@@ -10,7 +10,7 @@ from psdb_server.dispatch.command import Request
 from psdb_world.hybrid_clock import HybridClock
 
 
-class Moment:
+class SnapshotTime:
     """The cluster time that a read and its cursor see.
 
     Attributes:
@@ -27,20 +27,20 @@ class Moment:
         """Do nothing when the cursor is closed: the shards keep what it needs."""
 
 
-def is_too_early(request: Request, error: MongoError) -> bool:
+def should_retry_snapshot(request: Request, error: MongoError) -> bool:
     """Tell whether a moment that was chosen here is to be chosen anew.
 
     A shard that has kept no old versions yet begins with the first snapshot read. One that has
     gone on meanwhile has told its time, and the next choice is not before that.
     """
-    moment: Moment | None = request.op.snapshot
+    moment: SnapshotTime | None = request.op.snapshot
     if error.code != Code.SNAPSHOT_TOO_OLD or moment is None or not moment.is_first_choice:
         return False
-    request.op.snapshot = Moment(moment.time)
+    request.op.snapshot = SnapshotTime(moment.time)
     return True
 
 
-def fix(request: Request, clock: HybridClock) -> Document:
+def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
     """Return a command's body; a snapshot read is given its time, the latest that is known here."""
     concern, body = request.generic.read_concern, request.body
     if not concern or concern.get("level") != "snapshot" or request.op.transaction is not None:
@@ -55,5 +55,5 @@ def fix(request: Request, clock: HybridClock) -> Document:
             "readConcern": {**concern, "atClusterTime": time},
             "$clusterTime": {"clusterTime": time},
         }
-    request.op.snapshot = Moment(time, is_first_choice=first)
+    request.op.snapshot = SnapshotTime(time, is_first_choice=first)
     return body

@@ -16,7 +16,7 @@ from psdb_base.shard_keys import KeyPattern, Range
 from psdb_base.shard_versions import Routed, ShardVersion
 from psdb_base.values import Document
 
-Piece = tuple[bytes, bytes, Document, Document]
+ChunkRange = tuple[bytes, bytes, Document, Document]
 """A range of keys with its bounds as documents."""
 
 
@@ -35,24 +35,24 @@ class ChunkMap:
         self,
         row: Document,
         chunks: Iterable[Document],
-        known: tuple[list[bytes], dict[str, tuple[int, Timestamp]]] | None = None,
+        presorted: tuple[list[bytes], dict[str, tuple[int, Timestamp]]] | None = None,
     ) -> None:
-        lows, self.chunks, held = (
-            (known[0], list(chunks), known[1]) if known else _sorted(row, chunks)
+        lows, self.chunks, totals = (
+            (presorted[0], list(chunks), presorted[1]) if presorted else _sorted(row, chunks)
         )
         self.row = row
         self.ns: str = row["_id"]
         self.pattern = KeyPattern(row["key"])
         self.lows = lows
         self.shards = [chunk["shard"] for chunk in self.chunks]
-        self.owners = sorted(held)
-        self.version: Timestamp = max(version for _, version in held.values())
-        self._held = held
+        self.owners = sorted(totals)
+        self.version: Timestamp = max(version for _, version in totals.values())
+        self._held = totals
         self._routed = {
             shard: Routed(
                 ShardVersion(row["lastmodEpoch"], row["timestamp"], version.time, version.inc)
             )
-            for shard, (_, version) in held.items()
+            for shard, (_, version) in totals.items()
         }
 
     def routed(self, shard: str, ranges: list[Any] | None = None) -> Routed:
@@ -63,31 +63,31 @@ class ChunkMap:
             found = self._routed[shard] = Routed(version)
         return found if ranges is None else Routed(found.shard, None, ranges)
 
-    def updated(self, row: Document, news: Iterable[Document]) -> ChunkMap:
+    def updated(self, row: Document, changes: Iterable[Document]) -> ChunkMap:
         """Return the map with newer chunks in the place of those they overlap.
 
         Only what is new is looked at; the rest is copied as it is. A shard's version is that of
         its newest chunk: whoever takes a chunk from a shard gives it a newer one, if any is left.
         """
         key = self.pattern.bound_key
-        fresh = sorted((key(chunk["min"]), key(chunk["max"]), chunk) for chunk in news)
+        changed = sorted((key(chunk["min"]), key(chunk["max"]), chunk) for chunk in changes)
         lows: list[bytes] = []
         chunks: list[Document] = []
-        held = dict(self._held)
+        totals = dict(self._held)
         at = 0
-        for low, high, chunk in fresh:
+        for low, high, chunk in changed:
             start = bisect_left(self.lows, low, at)
             lows += self.lows[at:start]
             chunks += self.chunks[at:start]
             at = bisect_left(self.lows, high, start)
             for shard in self.shards[start:at]:
-                held[shard] = held[shard][0] - 1, held[shard][1]
+                totals[shard] = totals[shard][0] - 1, totals[shard][1]
             lows.append(low)
             chunks.append(chunk)
-            _count(held, chunk)
+            _count(totals, chunk)
         lows += self.lows[at:]
         chunks += self.chunks[at:]
-        return ChunkMap(row, chunks, (lows, {s: mine for s, mine in held.items() if mine[0]}))
+        return ChunkMap(row, chunks, (lows, {s: owned for s, owned in totals.items() if owned[0]}))
 
     def shard_of(self, key: bytes) -> str:
         """Return the shard that owns a key."""
@@ -105,28 +105,28 @@ class ChunkMap:
                 break
         return sorted(found)
 
-    def pieces_of(self, shard: str) -> list[Piece]:
+    def ranges_of(self, shard: str) -> list[ChunkRange]:
         """Return the ranges a shard owns, chunk by chunk."""
-        return [self._piece(at) for at, owner in enumerate(self.shards) if owner == shard]
+        return [self._range_at(at) for at, owner in enumerate(self.shards) if owner == shard]
 
-    def _piece(self, at: int) -> Piece:
+    def _range_at(self, at: int) -> ChunkRange:
         chunk = self.chunks[at]
         high = (
             self.lows[at + 1] if at + 1 < len(self.lows) else (self.pattern.bound_key(chunk["max"]))
         )
         return self.lows[at], high, chunk["min"], chunk["max"]
 
-    def common(self, shard: str, pieces: list[Piece]) -> list[Piece]:
+    def common(self, shard: str, ranges: list[ChunkRange]) -> list[ChunkRange]:
         """Return what of some pieces a shard owns."""
-        found: list[Piece] = []
-        for piece in pieces:
-            first = max(0, bisect_right(self.lows, piece[0]) - 1)
-            for at in range(first, bisect_left(self.lows, piece[1], first)):
+        found: list[ChunkRange] = []
+        for wanted in ranges:
+            first = max(0, bisect_right(self.lows, wanted[0]) - 1)
+            for at in range(first, bisect_left(self.lows, wanted[1], first)):
                 if self.shards[at] != shard:
                     continue
-                mine = self._piece(at)
-                low = mine if mine[0] >= piece[0] else piece
-                high = mine if mine[1] <= piece[1] else piece
+                owned = self._range_at(at)
+                low = owned if owned[0] >= wanted[0] else wanted
+                high = owned if owned[1] <= wanted[1] else wanted
                 if low[0] < high[1]:
                     found.append((low[0], high[1], low[2], high[3]))
         return found
@@ -137,12 +137,12 @@ def _sorted(
 ) -> tuple[list[bytes], list[Document], dict[str, tuple[int, Timestamp]]]:
     key = KeyPattern(row["key"]).bound_key
     keyed = sorted(((key(chunk["min"]), chunk) for chunk in chunks), key=lambda pair: pair[0])
-    held: dict[str, tuple[int, Timestamp]] = {}
+    totals: dict[str, tuple[int, Timestamp]] = {}
     for _, chunk in keyed:
-        _count(held, chunk)
-    return [low for low, _ in keyed], [chunk for _, chunk in keyed], held
+        _count(totals, chunk)
+    return [low for low, _ in keyed], [chunk for _, chunk in keyed], totals
 
 
-def _count(held: dict[str, tuple[int, Timestamp]], chunk: Document) -> None:
-    count, version = held.get(chunk["shard"], (0, chunk["lastmod"]))
-    held[chunk["shard"]] = count + 1, max(version, chunk["lastmod"])
+def _count(totals: dict[str, tuple[int, Timestamp]], chunk: Document) -> None:
+    count, version = totals.get(chunk["shard"], (0, chunk["lastmod"]))
+    totals[chunk["shard"]] = count + 1, max(version, chunk["lastmod"])

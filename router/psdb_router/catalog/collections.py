@@ -38,9 +38,9 @@ class IndexCache:
         """Return a collection's indexes; a view or a missing collection has none."""
         ns = f"{db}.{name}"
         if ns not in self._indexes:
-            found = await self._routing.find(db, name)
+            placement = await self._routing.find(db, name)
             # All shards of a collection have the same indexes.
-            shard = found.owners[0] if isinstance(found, ChunkMap) else found.shard
+            shard = placement.owners[0] if isinstance(placement, ChunkMap) else placement.shard
             self._indexes[ns] = await list_indexes(await self._routing.shard(shard), db, name)
         return self._indexes[ns]
 

@@ -15,8 +15,8 @@ async def _rows(server: Shard, db: str, command: Document) -> list[Document]:
     cursor = (await server.command(db, command))["cursor"]
     rows: list[Document] = cursor["firstBatch"]
     while cursor["id"]:
-        more = {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2]}
-        cursor = (await server.command(db, more))["cursor"]
+        get_more = {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2]}
+        cursor = (await server.command(db, get_more))["cursor"]
         rows += cursor["nextBatch"]
     return rows
 
@@ -25,34 +25,34 @@ async def cluster_catalog(routing: RoutingTable, db: str, spec: Document) -> lis
     """Return a row for each collection of a database; on `admin`, of the whole cluster."""
     config = routing.config
     tracked = {row["_id"]: row for row in await _rows(config, "config", {"find": "collections"})}
-    homes = {"admin": "config", "config": "config"} | {
+    primaries = {"admin": "config", "config": "config"} | {
         row["_id"]: row["primary"] for row in await _rows(config, "config", {"find": "databases"})
     }
-    found = []
-    for name in sorted(homes.keys() if db == "admin" else homes.keys() & {db}):
-        home = (await routing.primary_target(name, create=False)).channel
-        for row in await _rows(home, name, {"listCollections": 1}):
+    rows = []
+    for name in sorted(primaries.keys() if db == "admin" else primaries.keys() & {db}):
+        primary = (await routing.primary_target(name, create=False)).channel
+        for row in await _rows(primary, name, {"listCollections": 1}):
             ns = f"{name}.{row.pop('name')}"
-            spread = await _spread(config, tracked.get(ns), homes[name], spec)
-            found.append({"ns": ns, "db": name, **row, **spread})
-    return found
+            placement = await _placement(config, tracked.get(ns), primaries[name], spec)
+            rows.append({"ns": ns, "db": name, **row, **placement})
+    return rows
 
 
-async def _spread(config: Shard, row: Document | None, home: str, spec: Document) -> Document:
+async def _placement(config: Shard, row: Document | None, primary: str, spec: Document) -> Document:
     """Return what the config servers know of a collection, as far as it is asked for."""
-    told: Document = {"sharded": False}
+    fields: Document = {"sharded": False}
     if row is not None and not row.get("unsplittable"):
-        told = {"sharded": True, "shardKey": row["key"]}
+        fields = {"sharded": True, "shardKey": row["key"]}
         if spec.get("balancingConfiguration"):
-            told |= await _balancing(config, row)
+            fields |= await _balancing(config, row)
     if spec.get("tracked"):
-        told["tracked"] = row is not None
+        fields["tracked"] = row is not None
     if spec.get("shards"):
-        told["shards"] = [home]
+        fields["shards"] = [primary]
         if row is not None:
             owners = {"distinct": "chunks", "key": "shard", "query": {"uuid": row["uuid"]}}
-            told["shards"] = (await config.command("config", owners))["values"]
-    return told
+            fields["shards"] = (await config.command("config", owners))["values"]
+    return fields
 
 
 async def _balancing(config: Shard, row: Document) -> Document:
@@ -61,10 +61,10 @@ async def _balancing(config: Shard, row: Document) -> Document:
         "allowMigrations": row.get("permitMigrations", True),
     }
     settings = await _rows(config, "config", {"find": "settings", "filter": {"_id": "chunksize"}})
-    usual = settings[0].get("value") if settings else _CHUNK_MEGABYTES
+    default_size = settings[0].get("value") if settings else _CHUNK_MEGABYTES
     return {
         "balancingEnabled": all(reasons.values()),
         "balancingEnabledReason": reasons,
         "autoMergingEnabled": row.get("enableAutoMerge", True),
-        "chunkSize": row.get("maxChunkSizeBytes", 0) / 2**20 or usual,
+        "chunkSize": row.get("maxChunkSizeBytes", 0) / 2**20 or default_size,
     }

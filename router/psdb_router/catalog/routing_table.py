@@ -22,19 +22,19 @@ from psdb_wire.pool import ConnectionPool
 
 CONFIG_DATABASES = frozenset({"admin", "config", "local"})
 STALE_CODES: Final = frozenset({int(Code.STALE_CONFIG), int(Code.STALE_DB_VERSION)})
-RETURNED_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
+REROUTE_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
 """Errors of a shard that are for the router, not for the client."""
 _KNOWN_MAX: Final = 100_000
-_STALE_MAX: Final = 1000
+_LAST_MAPS_MAX: Final = 1000
 """Maps of chunks are large; without an old one the whole new one is asked for."""
-_AWAY_MS: Final = 1000
-_LOST_MS: Final = 5000
-_AWAY_CODES: Final = frozenset(
+_NO_PRIMARY_TIMEOUT_MS: Final = 1000
+_PRIMARY_TIMEOUT_MS: Final = 5000
+_NO_PRIMARY_CODES: Final = frozenset(
     {int(Code.FAILED_TO_SATISFY_READ_PREFERENCE), int(Code.MAX_TIME_MS_EXPIRED)}
 )
 _ANY_MEMBER: Final[Document] = {
     "$readPreference": {"mode": "primaryPreferred"},
-    "maxTimeMS": _AWAY_MS,
+    "maxTimeMS": _NO_PRIMARY_TIMEOUT_MS,
 }
 
 
@@ -70,9 +70,9 @@ class Target:
         self.exists = exists
 
 
-def at_home(found: Target | ChunkMap) -> TypeGuard[Target]:
+def on_primary_shard(placement: Target | ChunkMap) -> TypeGuard[Target]:
     """Tell whether a collection is the business of its database's primary shard alone."""
-    return isinstance(found, Target) and found.moved is None
+    return isinstance(placement, Target) and placement.moved is None
 
 
 class RoutingTable:
@@ -99,30 +99,30 @@ class RoutingTable:
     ) -> None:
         self._foreign = foreign
         self.engines: dict[str, tuple[Document, Shard]] = {}
-        self.away: dict[str, str] = {}
-        self.returned: dict[str, str] = {}
+        self.foreign_databases: dict[str, str] = {}
+        self.returned_databases: dict[str, str] = {}
         self.config = config
-        self._ways = Connectors(connect)
+        self._channels = Connectors(connect)
         self._config_target = Target("config", config, None)
         self._shards: dict[str, tuple[str, Shard]] = {}
         self._databases: dict[str, Target] = {}
         self._known: dict[str, Target | ChunkMap] = {}
-        self.spread_views: dict[str, bool] = {}
-        self._stale: dict[str, ChunkMap] = {}
+        self.sharded_views: dict[str, bool] = {}
+        self._last_maps: dict[str, ChunkMap] = {}
         self.events_lost_up_to = ""
 
     # -- shards --------------------------------------------------------------------------------
 
     async def close(self) -> None:
         """Close the ways to the shards and to the config server."""
-        for way in self._ways.all():
-            await way.close()
+        for channel in self._channels.all():
+            await channel.close()
         await self.config.close()
 
     async def refresh_shards(self) -> None:
         """Read the shards from the config server."""
         self._shards = {
-            row["_id"]: (row["host"], self._ways.to(row["host"]))
+            row["_id"]: (row["host"], self._channels.to(row["host"]))
             for row in await self.shard_rows()
             if "engine" not in row
         }
@@ -130,19 +130,24 @@ class RoutingTable:
     async def shard_rows(self) -> list[Document]:
         """Return the rows of `config.shards`, from a secondary while there is no primary."""
         command: Document = {"_configsvrGetShards": 1}
-        limit = _AWAY_MS if self.config.is_away() else _LOST_MS  # it may be lost unnoticed
+        limit = (
+            _NO_PRIMARY_TIMEOUT_MS if self.config.lacks_primary() else _PRIMARY_TIMEOUT_MS
+        )  # it may be lost unnoticed
         try:
             reply = await self.config.command("admin", {**command, "maxTimeMS": limit})
         except MongoError as error:
-            if error.code not in _AWAY_CODES:
+            if error.code not in _NO_PRIMARY_CODES:
                 raise
             reply = await self.config.command("admin", {**command, **_ANY_MEMBER})
         rows: list[Document] = reply["shards"]
         self.events_lost_up_to = reply.get("lostUpTo", "")
         foreign: Document = reply.get("foreign", {})
-        self.away, self.returned = foreign.get("away", {}), foreign.get("returned", {})
+        self.foreign_databases, self.returned_databases = (
+            foreign.get("away", {}),
+            foreign.get("returned", {}),
+        )
         self.engines = {
-            row["_id"]: (row["engine"], self._ways.to(foreign["hosts"][row["_id"]]))
+            row["_id"]: (row["engine"], self._channels.to(foreign["hosts"][row["_id"]]))
             for row in rows
             if "engine" in row
         }
@@ -153,7 +158,7 @@ class RoutingTable:
 
         While the config servers have no primary, those that were known before will do.
         """
-        if not self._shards or not self.config.is_away():
+        if not self._shards or not self.config.lacks_primary():
             await self.refresh_shards()
         return [(name, self._shards[name][1]) for name in sorted(self._shards)]
 
@@ -175,10 +180,10 @@ class RoutingTable:
         return [(name, reply) for (name, _), reply in zip(shards, replies, strict=True)]
 
     async def endpoints(
-        self, found: ChunkMap, shards: list[str]
+        self, chunk_map: ChunkMap, shards: list[str]
     ) -> list[tuple[Shard, Routed | None]]:
         """Return the channel of each shard, with the shard version to attach to requests."""
-        return [(await self.shard(name), found.routed(name)) for name in shards]
+        return [(await self.shard(name), chunk_map.routed(name)) for name in shards]
 
     async def shard(self, name: str) -> Shard:
         """Return the way to a shard by name."""
@@ -194,8 +199,8 @@ class RoutingTable:
         """Return a shard's connection string as it is known."""
         if shard not in self._shards:
             return shard
-        host, way = self._shards[shard]
-        return way.follow() or host
+        host, channel = self._shards[shard]
+        return channel.follow() or host
 
     # -- databases and collections -------------------------------------------------------------
 
@@ -218,18 +223,18 @@ class RoutingTable:
         if not name:
             return await self.primary_target(db, create=create)
         command: Document = {"_configsvrGetRouting": 1, "ns": ns}
-        old = self._stale.get(ns)
+        old = self._last_maps.get(ns)
         if old is not None:
             command |= {"timestamp": old.row["timestamp"], "since": old.version}
-        reply = await self._routing(command)
+        reply = await self._fetch_routing(command)
         row = reply["collection"]
         if len(self._known) > _KNOWN_MAX:
             self._known.clear()
         if row is None:
-            self._stale.pop(ns, None)
+            self._last_maps.pop(ns, None)
             self._note_database(db, reply["database"])
             if reply["database"] is not None:
-                await self._to_primary(reply["database"])
+                await self._cache_primary(reply["database"])
             target = await self.primary_target(db, create=create)
             if target.exists:
                 self._known[ns] = target
@@ -245,18 +250,18 @@ class RoutingTable:
             target = Target(shard, await self.shard(shard), found.routed(shard), moved=found)
             self._known[ns] = target
             return target
-        if len(self._stale) > _STALE_MAX:
-            self._stale.clear()
-        self._stale[ns] = self._known[ns] = found
+        if len(self._last_maps) > _LAST_MAPS_MAX:
+            self._last_maps.clear()
+        self._last_maps[ns] = self._known[ns] = found
         return found
 
-    async def _routing(self, command: Document) -> Document:
+    async def _fetch_routing(self, command: Document) -> Document:
         """Ask where a collection is.
 
         While the config servers have no primary a secondary may say where something is, as the
         shards check that; that something is not there only a primary can say.
         """
-        if self.config.is_away():
+        if self.config.lacks_primary():
             old = {"_configsvrReadRouting": 1, **command, **_ANY_MEMBER}
             del old["_configsvrGetRouting"]
             with contextlib.suppress(MongoError):
@@ -287,9 +292,9 @@ class RoutingTable:
         if row is None:
             name, channel = await self._any_shard()
             return Target(name, channel, None, exists=False)
-        return await self._to_primary(row)
+        return await self._cache_primary(row)
 
-    async def _to_primary(self, row: Document) -> Target:
+    async def _cache_primary(self, row: Document) -> Target:
         """Remember a database's primary shard."""
         channel = await self.shard(row["primary"])
         known = self._databases.get(row["_id"])
@@ -336,26 +341,26 @@ class RoutingTable:
         gone = [name]
         if "." not in name:
             self.forget(name)
-            seen = [*self._stale, *self.spread_views]
+            seen = [*self._last_maps, *self.sharded_views]
             gone = [ns for ns in seen if ns.startswith(f"{name}.")]
         for ns in gone:
             self._known.pop(ns, None)
-            self._stale.pop(ns, None)
-            self.spread_views.pop(ns, None)
+            self._last_maps.pop(ns, None)
+            self.sharded_views.pop(ns, None)
 
     def forget_all(self) -> None:
         """Forget everything but the shards."""
         self._databases.clear()
         self._known.clear()
-        self._stale.clear()
+        self._last_maps.clear()
 
-    def note_spread_view(self, ns: str) -> None:
+    def note_sharded_view(self, ns: str) -> None:
         """Remember that a view stands on sharded collections: what joins it runs here."""
-        if len(self.spread_views) >= _KNOWN_MAX:
-            self.spread_views.clear()
-        self.spread_views[ns] = True
+        if len(self.sharded_views) >= _KNOWN_MAX:
+            self.sharded_views.clear()
+        self.sharded_views[ns] = True
 
-    def learn(self, error: Document | MongoError, ns: str) -> bool:
+    def invalidate_for(self, error: Document | MongoError, ns: str) -> bool:
         """Take note of what a shard's error says is not so (any more); False for any other."""
         code, extra = (
             (error.code, error.extra)
@@ -363,7 +368,7 @@ class RoutingTable:
             else (error.get("code"), error)
         )
         if "joinedView" in extra:
-            self.note_spread_view(extra["joinedView"])
+            self.note_sharded_view(extra["joinedView"])
             return True
         if code == Code.STALE_CONFIG:
             self.forget_collection(ns)

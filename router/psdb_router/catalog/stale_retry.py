@@ -13,7 +13,7 @@ T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
 
 
-async def until_fresh(routing: RoutingTable, ns: str, work: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_stale(routing: RoutingTable, ns: str, work: Callable[[], Awaitable[T]]) -> T:
     """Do what rests on where a collection is; again, after a look, when a shard says it is stale.
 
     Args:
@@ -33,7 +33,7 @@ async def until_fresh(routing: RoutingTable, ns: str, work: Callable[[], Awaitab
             return await work()
         except MongoError as error:
             attempt += 1
-            if not routing.learn(error, ns) or attempt == ATTEMPTS_MAX:
+            if not routing.invalidate_for(error, ns) or attempt == ATTEMPTS_MAX:
                 raise
             without_frames(error)
         await asyncio.sleep(0.001 * (attempt - 1) ** 2)

@@ -37,18 +37,20 @@ def after_prefix(prefix: bytes) -> bytes:
 _SIMPLE: Final = {"locale": "simple"}
 
 
-def shards_for(contexts: QueryContexts, found: ChunkMap, spec: Any, body: Document) -> list[str]:
+def shards_for(
+    contexts: QueryContexts, chunk_map: ChunkMap, spec: Any, body: Document
+) -> list[str]:
     """Return the shards that may hold documents of a filter, at least one."""
-    if len(found.owners) == 1:
-        return found.owners
+    if len(chunk_map.owners) == 1:
+        return chunk_map.owners
     if type(spec) is not dict:
-        return found.owners[:1]  # which refuses it
-    key = exact_key(found.pattern, spec, body.get("collation"))
+        return chunk_map.owners[:1]  # which refuses it
+    key = exact_key(chunk_map.pattern, spec, body.get("collation"))
     if key is not None:
-        return [found.shard_of(key)]
+        return [chunk_map.shard_of(key)]
     context, env = contexts.for_command(body)
-    ranges = key_ranges(found.pattern, spec, context, env)
-    return found.shards_of(ranges) or found.owners[:1]
+    ranges = key_ranges(chunk_map.pattern, spec, context, env)
+    return chunk_map.shards_of(ranges) or chunk_map.owners[:1]
 
 
 def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | None:
@@ -94,7 +96,7 @@ def key_ranges(
     bounds = index_bounds(Predicates(compiled.tree, env), fields)
     found = list(bounds.fields)
     if context.collation is not None:
-        found = [_without_texts(one) for one in found]
+        found = [_without_texts(field) for field in found]
     return _product(pattern, found)
 
 

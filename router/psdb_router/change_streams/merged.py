@@ -36,58 +36,58 @@ class MergedEvents:
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
         """Give events above the token `start`; `open` brings the shards' streams."""
         self._ports = ports
-        self._returned = ports.routing.returned
+        self._returned = ports.routing.returned_databases
         self._pipeline = pipeline
         self._env = env
-        self._given = start
+        self._last_token = start
         self._names: list[str] = []
         self._streams: list[ShardStream] = []
-        self._news = asyncio.Event()
+        self._progress = asyncio.Event()
         self.exhausted = False
 
     def open(self, names: list[str], streams: list[ShardStream]) -> None:
         """Take the streams of the shards of these names."""
         self._names, self._streams = names, streams
 
-    def news(self) -> None:
+    def notify(self) -> None:
         """Wake who waits: something has come from a shard."""
-        self._news.set()
+        self._progress.set()
 
     @property
     def resume_token(self) -> str:
         """From where a stream goes on that has seen what this one has given."""
         if self.exhausted or not self._streams:
-            return self._given
-        return max(self._given, min(_floor(stream) for stream in self._streams))
+            return self._last_token
+        return max(self._last_token, min(_high_water_mark(stream) for stream in self._streams))
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events; none when there are none yet."""
-        self._ports.passthrough.follow(op)
+        self._ports.passthrough.attach(op)
         while True:
             taken = self._take(min(count or _EVENTS_MAX, _EVENTS_MAX))
             if not taken:
                 return []
             await self.check_shards()
-            shown = await self._shown([raw for _, raw in taken])
-            for raw in shown:
+            output = await self._apply_pipeline([raw for _, raw in taken])
+            for raw in output:
                 check_size(raw)
-            self._given = max([taken[-1][0], self._given, *map(token_of, shown[-1:])])
-            if shown or self.exhausted:
-                return shown
+            self._last_token = max([taken[-1][0], self._last_token, *map(token_of, output[-1:])])
+            if output or self.exhausted:
+                return output
             op.check()
 
     def _take(self, count: int) -> list[tuple[str, bytes]]:
         """Take the next events that no other shard can be ahead of."""
         taken: list[tuple[str, bytes]] = []
         while len(taken) < count and not self.exhausted:
-            ahead = [stream for stream in self._streams if stream.events]
-            if not ahead:
+            ready = [stream for stream in self._streams if stream.events]
+            if not ready:
                 break
-            first = min(ahead, key=lambda stream: stream.events[0][0])
+            first = min(ready, key=lambda stream: stream.events[0][0])
             token = first.events[0][0]
             behind = self._behind(token)
             if behind:
-                self._hurry(behind, token)
+                self._request_progress(behind, token)
                 break
             taken.append(first.events.popleft())
             self.exhausted = first.at_end and not first.events
@@ -100,14 +100,14 @@ class MergedEvents:
         return [
             stream
             for stream in self._streams
-            if not stream.events and not stream.at_end and stream.passed <= token
+            if not stream.events and not stream.at_end and stream.post_batch_token <= token
         ]
 
-    def _hurry(self, behind: list[ShardStream], token: str) -> None:
+    def _request_progress(self, behind: list[ShardStream], token: str) -> None:
         time = resume_tokens.parse({"_data": token}).time
         for stream in behind:
-            stream.ask()
-            stream.tell(time)
+            stream.prefetch()
+            stream.advance_time(time)
 
     def _check_failures(self) -> None:
         for stream in self._streams:
@@ -121,10 +121,10 @@ class MergedEvents:
         """
         names = [name for name, _ in await self._ports.routing.shards()]
         if names != self._names:
-            raise shards_changed()
-        check_here(self._ports.routing, self._ports.passthrough.body["$db"], self._returned)
+            raise shards_changed_error()
+        check_not_foreign(self._ports.routing, self._ports.passthrough.body["$db"], self._returned)
 
-    async def _shown(self, raws: list[bytes]) -> list[bytes]:
+    async def _apply_pipeline(self, raws: list[bytes]) -> list[bytes]:
         """Return events with the documents that the client asks for, through its stages."""
         pipeline = self._pipeline
         looks_up = pipeline.wanted.full_document == "updateLookup"
@@ -138,8 +138,10 @@ class MergedEvents:
                 else event
                 for event in events
             ]
-        shown = await pipeline.run(events, Run(self._ports, self._env))
-        return [bson_codec.encode(event) for event in shown if event["_id"]["_data"] > self._given]
+        output = await pipeline.run(events, Run(self._ports, self._env))
+        return [
+            bson_codec.encode(event) for event in output if event["_id"]["_data"] > self._last_token
+        ]
 
     async def _look_up(self, event: Document) -> Document | None:
         """Return the document that an update was about, on whichever shard it is now."""
@@ -153,27 +155,29 @@ class MergedEvents:
         """Return True when there may be more events, False after a time."""
         if self.exhausted or milliseconds <= 0:
             return False
-        self._news.clear()
+        self._progress.clear()
         for stream in self._streams:
             if not stream.events:
-                stream.ask()
+                stream.prefetch()
         try:
             async with asyncio.timeout(milliseconds / 1000):
-                await self._news.wait()
+                await self._progress.wait()
         except TimeoutError:
             await self.check_shards()
-            self._keep_up()
+            self._advance_idle_shards()
             return False
         op.check()
         return True
 
-    def _keep_up(self) -> None:
+    def _advance_idle_shards(self) -> None:
         """Tell shards that have long been silent the time, so that the resume token moves on."""
-        times = [resume_tokens.parse({"_data": _floor(one)}).time for one in self._streams]
+        times = [
+            resume_tokens.parse({"_data": _high_water_mark(one)}).time for one in self._streams
+        ]
         latest = max(times, default=0)
         for stream, time in zip(self._streams, times, strict=True):
             if (latest >> 32) - (time >> 32) >= _SILENT_SECONDS:
-                stream.tell(latest)
+                stream.advance_time(latest)
 
     async def close(self) -> None:
         """Close all shards' cursors."""
@@ -182,25 +186,25 @@ class MergedEvents:
         await asyncio.gather(*(stream.close() for stream in streams))
 
 
-def _floor(stream: ShardStream) -> str:
+def _high_water_mark(stream: ShardStream) -> str:
     """Return a token below which a shard has nothing more to give."""
     if stream.events:
         time = resume_tokens.parse({"_data": stream.events[0][0]}).time
         return resume_tokens.high_water_mark(time)
-    return stream.passed
+    return stream.post_batch_token
 
 
-def shards_changed() -> MongoError:
+def shards_changed_error() -> MongoError:
     """Return the error of a stream that has to be opened again, on other shards."""
     return MongoError(
         Code.RETRY_CHANGE_STREAM, "The shards of the cluster have changed: resume the change stream"
     )
 
 
-def check_here(routing: RoutingTable, db: str, returned: dict[str, str]) -> None:
+def check_not_foreign(routing: RoutingTable, db: str, returned: dict[str, str]) -> None:
     """Raise 280 for a stream of a database that is on another engine, or was since `returned`."""
-    since = [name for name, at in routing.returned.items() if returned.get(name) != at]
-    for name in (*routing.away, *since):
+    since = [name for name, at in routing.returned_databases.items() if returned.get(name) != at]
+    for name in (*routing.foreign_databases, *since):
         if db in (name, "admin"):
             raise MongoError(
                 Code.CHANGE_STREAM_FATAL_ERROR,

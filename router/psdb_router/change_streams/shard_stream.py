@@ -41,41 +41,41 @@ class ShardStream:
         db: str,
         collection: str,
         body: bytes,
-        on_news: Callable[[], None],
+        on_progress: Callable[[], None],
     ) -> None:
         """Begin with the reply to the aggregate."""
         self.events: deque[tuple[str, bytes]] = deque()
-        self.passed = ""
+        self.post_batch_token = ""
         self.failure: MongoError | None = None
         self.at_end = False
         self._passthrough = passthrough
         self._channel = channel
         self._db = db
         self._collection = collection
-        self._on_news = on_news
+        self._on_progress = on_progress
         self._cursor_id = 0
-        self._asked: asyncio.Task[None] | None = None
-        self._told = 0
-        self._telling: asyncio.Task[None] | None = None
+        self._fetching: asyncio.Task[None] | None = None
+        self._time_sent = 0
+        self._advancing: asyncio.Task[None] | None = None
         self._take(body)
 
     def _take(self, body: bytes) -> None:
         self._cursor_id, batch = read_batch(body)
         for raw in batch:
             self.events.append((token_of(raw), raw))
-        self.passed = _passed(body)
+        self.post_batch_token = _post_batch_token(body)
         self.at_end = not self._cursor_id
 
-    def ask(self) -> None:
+    def prefetch(self) -> None:
         """Have the next events sent, unless they are on their way."""
-        if self._asked is None and self._cursor_id:
-            self._asked = asyncio.get_running_loop().create_task(self._fetch())
+        if self._fetching is None and self._cursor_id:
+            self._fetching = asyncio.get_running_loop().create_task(self._fetch())
 
     async def _fetch(self) -> None:
         command: Document = {
             "getMore": Int64(self._cursor_id),
             "collection": self._collection,
-            **self._passthrough.going_on(),
+            **self._passthrough.for_get_more(),
             "maxTimeMS": _AWAIT_MS,
         }
         try:
@@ -84,29 +84,29 @@ class ShardStream:
             self.failure = without_frames(error)
             self._cursor_id = 0
         finally:
-            self._asked = None
-            self._on_news()
+            self._fetching = None
+            self._on_progress()
 
-    def tell(self, time: int) -> None:
+    def advance_time(self, time: int) -> None:
         """Tell a quiet shard the time that others wait for; once for each."""
-        if time > self._told and self._telling is None:
-            self._told = time
-            self._telling = asyncio.get_running_loop().create_task(self._tell(time))
+        if time > self._time_sent and self._advancing is None:
+            self._time_sent = time
+            self._advancing = asyncio.get_running_loop().create_task(self._advance_time(time))
 
-    async def _tell(self, time: int) -> None:
+    async def _advance_time(self, time: int) -> None:
         moment = Timestamp(time >> 32, time & 0xFFFFFFFF)
         try:
             await self._channel.command("admin", {"_shardsvrPassTime": 1, "time": moment})
         except MongoError:
-            self._told = 0  # who still waits tells it again; if it is gone, its cursor says so
+            self._time_sent = 0  # who still waits tells it again; if it is gone, its cursor says so
         finally:
-            self._telling = None
-            self._on_news()
+            self._advancing = None
+            self._on_progress()
 
     async def close(self) -> None:
         """Close the shard's cursor."""
         cursor_id, self._cursor_id = self._cursor_id, 0
-        tasks = [task for task in (self._asked, self._telling) if task is not None]
+        tasks = [task for task in (self._fetching, self._advancing) if task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -124,7 +124,7 @@ def token_of(raw: bytes) -> str:
     return token
 
 
-def _passed(body: bytes) -> str:
+def _post_batch_token(body: bytes) -> str:
     """Return the `postBatchResumeToken` of a reply."""
     cursor = next(value for name, _kind, value in bson_codec.fields(body) if name == "cursor")
     for name, _kind, value in bson_codec.fields(cursor):

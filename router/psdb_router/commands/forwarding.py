@@ -18,11 +18,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_router import snapshot_reads
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import RETURNED_CODES, Target
-from psdb_router.catalog.stale_retry import until_fresh
-from psdb_router.commands.routed.writes import resumed
+from psdb_router.catalog.routing_table import REROUTE_CODES, Target
+from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.commands.routed.writes import retry_rejected_statements
 from psdb_router.server import Router
-from psdb_router.servers.messages import ARRAYS, NOT_OK, observe_cluster_time
+from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS, observe_cluster_time
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.channel import error_of
@@ -31,8 +31,8 @@ from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, a
 GRACE_SECONDS: Final = 0.5
 _FLAGS_AT: Final = 16
 
-By: TypeAlias = Callable[[Request[Router]], Awaitable[Any]]
-Sharded: TypeAlias = Callable[[Request[Router], ChunkMap], Awaitable[Any]]
+CustomHandler: TypeAlias = Callable[[Request[Router]], Awaitable[Any]]
+ShardedHandler: TypeAlias = Callable[[Request[Router], ChunkMap], Awaitable[Any]]
 
 
 async def forward(request: Request[Router]) -> Any:
@@ -41,11 +41,11 @@ async def forward(request: Request[Router]) -> Any:
         request.message = acknowledged(request.message)
     router = request.node
     route: Route = request.command  # type: ignore[assignment]
-    if route.written:
-        count = statements_of(route.name, request.message, request.body)
+    if route.batch_write:
+        count = statement_count(route.name, request.message, request.body)
         router.operations.counters.statements[route.name] += count
     if router.sampler.analyzers:
-        router.sampler.look_at(request)
+        router.sampler.sample(request)
     reply = await _answer(request, route)
     if type(reply) is bytes:
         observe_cluster_time(router.clock, reply)
@@ -74,23 +74,23 @@ class Route(Command):
 
     run: Handler | None = forward
     forwarded: bool = True
-    by: By | None = None
-    sharded: Sharded | None = None
+    custom: CustomHandler | None = None
+    sharded: ShardedHandler | None = None
     creates: bool = False
     opens_cursor: bool = False
-    whole: bool = False
-    defines: bool = False
+    database_level: bool = False
+    alters_metadata: bool = False
     drops: bool = False
-    written: bool = field(init=False, default=False)
-    straight: bool = field(init=False, default=False)
+    batch_write: bool = field(init=False, default=False)
+    direct: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
         """Derive what `forward` looks at for every command."""
         Command.__post_init__(self)
-        written = self.name in ARRAYS
-        object.__setattr__(self, "written", written)
-        plain = self.by is None and not self.whole and not self.defines
-        object.__setattr__(self, "straight", written or plain)
+        batch_write = self.name in STATEMENT_FIELDS
+        object.__setattr__(self, "batch_write", batch_write)
+        plain = self.custom is None and not self.database_level and not self.alters_metadata
+        object.__setattr__(self, "direct", batch_write or plain)
 
 
 async def _answer(request: Request[Router], route: Route) -> Any:
@@ -98,13 +98,13 @@ async def _answer(request: Request[Router], route: Route) -> Any:
     reply: Any = None
     try:
         if request.generic.max_time_ms and route.name != "getMore":
-            reply = await _in_time(request, route)
-        elif route.straight and request.op.transaction is None:
-            reply = await _straight(request, route)
+            reply = await _with_time_limit(request, route)
+        elif route.direct and request.op.transaction is None:
+            reply = await _forward_direct(request, route)
         if reply is None:
             reply = await _by_route(request, route)
     except MongoError as error:
-        if snapshot_reads.is_too_early(request, error):
+        if snapshot_reads.should_retry_snapshot(request, error):
             return await _answer(request, route)
         if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
             raise
@@ -115,11 +115,11 @@ async def _answer(request: Request[Router], route: Route) -> Any:
     return reply
 
 
-def statements_of(kind: str, message: Message, body: Document) -> int:
+def statement_count(kind: str, message: Message, body: Document) -> int:
     """Return how many statements an insert, update or delete brings."""
     if message.sequences:
         return len(message.sequences[0][1])
-    statements = body.get(ARRAYS[kind])
+    statements = body.get(STATEMENT_FIELDS[kind])
     return len(statements) if type(statements) is list else 1
 
 
@@ -131,7 +131,7 @@ def acknowledged(message: Message) -> Message:
     return replace(message, raw=raw, flags=message.flags & ~(MORE_TO_COME | CHECKSUM_PRESENT))
 
 
-async def _in_time(request: Request[Router], route: Route) -> Any:
+async def _with_time_limit(request: Request[Router], route: Route) -> Any:
     """Run a command that has a time limit.
 
     A server that answers keeps to it by itself; here it is kept for those that do not answer.
@@ -143,7 +143,7 @@ async def _in_time(request: Request[Router], route: Route) -> Any:
         raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
 
 
-async def _straight(request: Request[Router], route: Route) -> Any:
+async def _forward_direct(request: Request[Router], route: Route) -> Any:
     """Send a command where its unsharded collection is known to be.
 
     None when that is not known, or not so any more: the long way has to be taken. Most commands
@@ -162,13 +162,13 @@ async def _straight(request: Request[Router], route: Route) -> Any:
             cursor = read_cursor(reply[BODY_AT:])
             if cursor is not None and cursor[0]:
                 router.owners.remember(cursor[0], target.channel, request.generic.lsid)
-        elif route.written and b"\x04writeErrors\x00" in reply:
-            return await resumed(request, reply)
+        elif route.batch_write and b"\x04writeErrors\x00" in reply:
+            return await retry_rejected_statements(request, reply)
         return reply
     error = error_of(bson_codec.decode(reply[BODY_AT:]))
-    if error.code not in RETURNED_CODES:
+    if error.code not in REROUTE_CODES:
         return reply
-    if not router.routing.learn(error, f"{request.db}.{request.target}"):
+    if not router.routing.invalidate_for(error, f"{request.db}.{request.target}"):
         raise error
     return None
 
@@ -176,21 +176,21 @@ async def _straight(request: Request[Router], route: Route) -> Any:
 async def _by_route(request: Request[Router], route: Route) -> Any:
     """Run a command by its route; again when a shard says that the routing is stale."""
     router = request.node
-    name = request.target if type(request.target) is str and not route.whole else ""
+    name = request.target if type(request.target) is str and not route.database_level else ""
 
-    async def once() -> Any:
+    async def attempt() -> Any:
         reply: Any = NotImplemented
-        if route.by is not None:
-            reply = await route.by(request)
+        if route.custom is not None:
+            reply = await route.custom(request)
         if reply is NotImplemented:
             reply = await _by_target(request, route, name)
         if type(reply) is bytes and reply[25:37] == NOT_OK:
             error = error_of(bson_codec.decode(reply[BODY_AT:]))
-            if error.code in RETURNED_CODES:
+            if error.code in REROUTE_CODES:
                 raise error
         return reply
 
-    return await until_fresh(router.routing, f"{request.db}.{name}", once)
+    return await retry_on_stale(router.routing, f"{request.db}.{name}", attempt)
 
 
 async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
@@ -199,7 +199,7 @@ async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
     target = router.routing.known(request.db, name)
     if target is None:
         target = await router.routing.find(request.db, name, create=route.creates)
-    if route.defines and isinstance(target, Target):
+    if route.alters_metadata and isinstance(target, Target):
         target = target.moved or target
     if isinstance(target, ChunkMap):
         if route.sharded is not None:

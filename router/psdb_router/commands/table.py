@@ -17,11 +17,11 @@ from psdb_router.commands.admin import (
 from psdb_server.commands.table import COMMON, NOT_YET
 from psdb_server.dispatch.command import CommandTable, make_table
 
-_OF_SHARDS: Final = ("cleanupOrphaned", "replSet", "shardingState", "splitVector")
+_SHARD_ONLY: Final = ("cleanupOrphaned", "replSet", "shardingState", "splitVector")
 """A router does not know commands that begin so at all, as in MongoDB."""
 
 ROUTER_COMMANDS: Final[CommandTable] = make_table(
-    tuple(row for row in NOT_YET if not row.name.startswith(_OF_SHARDS)),
+    tuple(row for row in NOT_YET if not row.name.startswith(_SHARD_ONLY)),
     COMMON,
     users.COMMANDS,
     cluster.COMMANDS,

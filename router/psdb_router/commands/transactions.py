@@ -15,7 +15,12 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_router.transactions.commit import confirm_reads
-from psdb_router.transactions.sessions import RoutedTransaction, abort_parts, aborted, unknown
+from psdb_router.transactions.sessions import (
+    RoutedTransaction,
+    abort_participants,
+    aborted,
+    unknown,
+)
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Request
 
@@ -27,7 +32,7 @@ def _find(request: Request[Router]) -> RoutedTransaction | None:
             Code.COMMAND_FAILED, f"{request.command.name} must be run within a transaction"
         )
     transaction = request.node.transactions.find(request)
-    if transaction is not None and transaction.refused is not None:
+    if transaction is not None and transaction.abort_cause is not None:
         raise aborted(transaction)
     return transaction
 
@@ -42,9 +47,9 @@ async def abort(request: Request[Router]) -> Any:
             f"Transaction with {{ txnNumber: {request.generic.txn_number} }} has been committed.",
         )
     transaction.ended = True
-    if len(transaction.parts) == 1:
-        return await request.node.forwarder.forward(request, next(iter(transaction.parts)))
-    await abort_parts(transaction)
+    if len(transaction.participants) == 1:
+        return await request.node.forwarder.forward(request, next(iter(transaction.participants)))
+    await abort_participants(transaction)
     return {}
 
 
@@ -54,18 +59,18 @@ async def commit(request: Request[Router]) -> Any:
     if transaction is None:
         return await _recover(request)
     transaction.ended = True
-    router, parts, written = request.node, transaction.parts, transaction.written
-    if not parts:
+    router, participants, writers = request.node, transaction.participants, transaction.writers
+    if not participants:
         return {}
-    if len(parts) == 1:
-        return await router.forwarder.forward(request, next(iter(parts)))
-    if not transaction.are_reads_confirmed:
+    if len(participants) == 1:
+        return await router.forwarder.forward(request, next(iter(participants)))
+    if not transaction.reads_confirmed:
         await confirm_reads(transaction)
-    if not written:
+    if not writers:
         return {}
-    if len(written) == 1:
-        return await router.forwarder.forward(request, written[0].channel)
-    return await _coordinate(request, written[0].shard, transaction.commit_participants())
+    if len(writers) == 1:
+        return await router.forwarder.forward(request, writers[0].channel)
+    return await _coordinate(request, writers[0].shard, transaction.commit_participants())
 
 
 async def _coordinate(
@@ -80,7 +85,7 @@ async def _coordinate(
         {
             "coordinateCommitTransaction": 1,
             "participants": participants,
-            **passthrough.internal("autocommit", "writeConcern"),
+            **passthrough.for_internal("autocommit", "writeConcern"),
         },
     )
     return without_times(reply)

@@ -14,10 +14,10 @@ from typing import Final, cast
 
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
-from psdb_router.catalog.routing_table import RETURNED_CODES, RoutingTable, Target
+from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable, Target
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.servers.messages import NOT_OK, observe_cluster_time
-from psdb_router.writes.statements import AGAIN_CODES
+from psdb_router.writes.statements import REROUTE_WRITE_CODES
 from psdb_server.dispatch.error_labels import labelled
 from psdb_server.dispatch.operations import Operations
 from psdb_server.dispatch.templates import Answer, RequestTemplate
@@ -29,13 +29,13 @@ from psdb_world.hybrid_clock import HybridClock
 _WRITES: Final = ("insert", "update")
 
 
-def may_relay(known: RequestTemplate) -> bool:
+def may_relay(template: RequestTemplate) -> bool:
     """Tell whether such requests leave nothing at the router: no cursor, no transaction."""
     return (
-        known.account is None
-        and known.generic.autocommit is None
-        and known.db not in ("admin", "config")
-        and (known.name in _WRITES or known.body.get("singleBatch") is True)
+        template.account is None
+        and template.generic.autocommit is None
+        and template.db not in ("admin", "config")
+        and (template.name in _WRITES or template.body.get("singleBatch") is True)
     )
 
 
@@ -67,9 +67,9 @@ class Relay:
         self._error_message = error_message
         self._handle = handle
 
-    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
+    def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Pass a request on; None when it has to take the road."""
-        target = self._routing.known(known.db, known.target)
+        target = self._routing.known(template.db, template.target)
         if (
             type(target) is not Target
             or target.is_foreign
@@ -77,28 +77,35 @@ class Relay:
             or self._sampler.analyzers
         ):
             return None
-        if known.name not in _WRITES:
-            if not known.elements.startswith(b"\x03filter\0"):
+        if template.name not in _WRITES:
+            if not template.elements.startswith(b"\x03filter\0"):
                 return None
-        elif known.varying and known.only_element() is None:
+        elif template.varying and template.only_element() is None:
             return None
-        if known.after is not None or not self._sessions.renew(known.lsid):
+        if template.after is not None or not self._sessions.renew(template.lsid):
             return None
-        return self._send(target, known, connection)
+        return self._send(target, template, connection)
 
     async def _send(
-        self, target: Target, known: RequestTemplate, connection: Connection
+        self, target: Target, template: RequestTemplate, connection: Connection
     ) -> bytes | None:
         message = Message(
-            known.raw, known.request_id, 0, OP_MSG, 0, b"", decoded=known.body, routed=target.routed
+            template.raw,
+            template.request_id,
+            0,
+            OP_MSG,
+            0,
+            b"",
+            decoded=template.body,
+            routed=target.routed,
         )
         operations = self._operations
-        op = operations.begin(connection, known.name, known.db)
-        op.ns, op.command, op.lsid, op.forwarded = known.ns, known.body, known.lsid, True
+        op = operations.begin(connection, template.name, template.db)
+        op.ns, op.command, op.lsid, op.forwarded = template.ns, template.body, template.lsid, True
         try:
             reply = await target.channel.forward(connection, message)
         except MongoError as error:
-            return self._error_message(labelled(error, known.body), message)
+            return self._error_message(labelled(error, template.body), message)
         except asyncio.CancelledError:
             if op.killed is None or connection.closed:
                 raise
@@ -106,10 +113,10 @@ class Relay:
         finally:
             operations.end(op)
         assert reply is not None, "the command wants a reply"
-        if _needs_rerouting(reply, written=known.name in _WRITES):
-            return cast("bytes", await self._handle(connection, parse(known.raw)))
-        if known.name in _WRITES:
-            operations.counters.statements[known.name] += 1
+        if _needs_rerouting(reply, written=template.name in _WRITES):
+            return cast("bytes", await self._handle(connection, parse(template.raw)))
+        if template.name in _WRITES:
+            operations.counters.statements[template.name] += 1
         observe_cluster_time(self._clock, reply)
         return reply
 
@@ -117,8 +124,8 @@ class Relay:
 def _needs_rerouting(reply: bytes, *, written: bool) -> bool:
     """Return whether a shard left a read, or a single-statement write, for the router to redo."""
     if reply[25:37] == NOT_OK:
-        return bson_codec.decode(reply[BODY_AT:]).get("code") in RETURNED_CODES
+        return bson_codec.decode(reply[BODY_AT:]).get("code") in REROUTE_CODES
     if not written or b"\x04writeErrors\x00" not in reply:
         return False
     errors = bson_codec.decode(reply[BODY_AT:]).get("writeErrors", ())
-    return any(row.get("code") in AGAIN_CODES for row in errors)
+    return any(row.get("code") in REROUTE_WRITE_CODES for row in errors)

@@ -19,21 +19,21 @@ class FastPathSelector:
         self._relay = relay
         self._transactions = transactions
 
-    def select(self, known: RequestTemplate) -> FastPath | None:
+    def select(self, template: RequestTemplate) -> FastPath | None:
         """Return the fast path for a template's requests, or None if there is none.
 
         A shard in this process serves the requests on its own fast path; for a remote shard they
         are relayed.
         """
-        if known.name == "commitTransaction":
+        if template.name == "commitTransaction":
             return self._transactions.commit
-        target = self._routing.known(known.db, known.target)
+        target = self._routing.known(template.db, template.target)
         if type(target) is not Target:
             return None
         if type(target.channel) is not LocalShard:
-            return self._relay.answer if may_relay(known) else None
+            return self._relay.answer if may_relay(template) else None
         shard = target.channel.node
-        lane = None if shard is None else shard.lane(known, target.routed)
-        if lane is None or known.generic.autocommit is None:
-            return lane
-        return partial(self._transactions.write, target, lane)
+        shard_path = None if shard is None else shard.lane(template, target.routed)
+        if shard_path is None or template.generic.autocommit is None:
+            return shard_path
+        return partial(self._transactions.write, target, shard_path)

@@ -8,7 +8,7 @@ from psdb_router.transactions.sessions import (
     Participant,
     RoutedTransaction,
     RoutedTransactions,
-    with_token,
+    with_recovery_token,
 )
 from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
 from psdb_wire.connection import Connection
@@ -20,43 +20,53 @@ class TransactionFastPath:
     def __init__(self, transactions: RoutedTransactions) -> None:
         self._transactions = transactions
 
-    def _going_on(self, known: RequestTemplate) -> RoutedTransaction | None:
-        found = None if known.lsid is None else self._transactions.latest.get(known.lsid)
-        if found is None or found.number != known.txn_number or found.refused is not None:
+    def _active_transaction(self, template: RequestTemplate) -> RoutedTransaction | None:
+        transaction = (
+            None if template.lsid is None else self._transactions.latest.get(template.lsid)
+        )
+        if (
+            transaction is None
+            or transaction.number != template.txn_number
+            or transaction.abort_cause is not None
+        ):
             return None
-        return found
+        return transaction
 
     def write(
-        self, target: Target, lane: FastPath, known: RequestTemplate, connection: Connection
+        self,
+        target: Target,
+        shard_path: FastPath,
+        template: RequestTemplate,
+        connection: Connection,
     ) -> Answer:
         """Pass on a write that begins a transaction, or goes to a shard that has it."""
-        lsid, number, latest = known.lsid, known.txn_number, self._transactions.latest
+        lsid, number, latest = template.lsid, template.txn_number, self._transactions.latest
         if lsid is None or number is None:
             return None
-        transaction = self._going_on(known)
-        if known.generic.start_transaction:
+        transaction = self._active_transaction(template)
+        if template.generic.start_transaction:
             earlier = latest.get(lsid)
             if earlier is not None and (earlier.number >= number or not earlier.ended):
                 return None
-            transaction = self._transactions.create(lsid.document, number, known.read_concern)
-            transaction.parts[target.channel] = Participant(target.channel, target.shard)
-        elif transaction is None or target.channel not in transaction.parts:
+            transaction = self._transactions.create(lsid.document, number, template.read_concern)
+            transaction.participants[target.channel] = Participant(target.channel, target.shard)
+        elif transaction is None or target.channel not in transaction.participants:
             return None
-        reply = lane(known, connection)
+        reply = shard_path(template, connection)
         if reply is None:
             return None
-        part = transaction.parts[target.channel]
-        part.begun = part.writes = True
+        participant = transaction.participants[target.channel]
+        participant.begun = participant.writes = True
         latest[lsid] = transaction
-        return bytes(with_token(reply, transaction))
+        return bytes(with_recovery_token(reply, transaction))
 
-    def commit(self, known: RequestTemplate, connection: Connection) -> Answer:
+    def commit(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Pass on the commit of a transaction of one shard."""
-        transaction = self._going_on(known)
-        if transaction is None or len(transaction.parts) != 1:
+        transaction = self._active_transaction(template)
+        if transaction is None or len(transaction.participants) != 1:
             return None
-        (channel,) = transaction.parts
+        (channel,) = transaction.participants
         shard = channel.node if type(channel) is LocalShard else None
-        lane = None if shard is None else shard.lane(known, None)
+        shard_path = None if shard is None else shard.lane(template, None)
         transaction.ended = True
-        return None if lane is None else lane(known, connection)
+        return None if shard_path is None else shard_path(template, connection)

@@ -18,7 +18,7 @@ from psdb_base.values import Document
 from psdb_router.foreign import plain
 from psdb_router.servers.messages import decoded
 from psdb_router.servers.selection import only_reads
-from psdb_router.servers.shards import OneServer, Shard
+from psdb_router.servers.shards import Shard, StandaloneServer
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.error_labels import labelled
 from psdb_wire.channel import LocalConnection
@@ -32,14 +32,14 @@ _HELD_SECONDS: Final = 0.05
 _SESSIONS_MAX: Final = 100_000
 
 
-class ForeignDatabase(OneServer):
+class ForeignDatabase(StandaloneServer):
     """A `Shard` for the commands on one database, as long as its row is this one."""
 
     def __init__(
         self,
         row: Document,
         engine: Document,
-        way: Shard,
+        channel: Shard,
         *,
         world: World,
         config: Shard,
@@ -51,7 +51,7 @@ class ForeignDatabase(OneServer):
         self._last_writes = last_writes
         self._row = row
         self._engine = engine
-        self._way = way
+        self._channel = channel
         self._mask = world.random.below(2**62)
         self._now = world.clock.monotonic
         self._begin_until = self._end_until = float("-inf")
@@ -62,8 +62,8 @@ class ForeignDatabase(OneServer):
         try:
             elements = await self._run(connection, body, message.sequences)
         except MongoError as error:
-            told = labelled(error, body) if self._engine["replicaSet"] else error
-            elements = replies.document_elements(replies.error_document(told))
+            labeled = labelled(error, body) if self._engine["replicaSet"] else error
+            elements = replies.document_elements(replies.error_document(labeled))
         raw = replies.close_body(elements + self._reply_times())
         return build_op_msg(message.request_id, message.request_id, raw)
 
@@ -84,18 +84,18 @@ class ForeignDatabase(OneServer):
     ) -> bytes:
         if "autocommit" in body or "fromRouter" in body:
             await self._lease(begun=False)  # it may be back
-            what = "transactions" if "autocommit" in body else "pipelines over several databases"
+            feature = "transactions" if "autocommit" in body else "pipelines over several databases"
             raise MongoError(
                 Code.COMMAND_NOT_SUPPORTED,
                 f"database {self._row['_id']} is on shard {self._row['primary']}, which is another "
-                f"engine: {what} cannot use it",
+                f"engine: {feature} cannot use it",
             )
         command = plain.command_for(body, self._engine, self._mask)
         raw = bson_codec.encode(command)
-        whole = build_op_msg(1, 0, raw, sequences=sequences)
-        message = Message(whole, 1, 0, OP_MSG, 0, raw, sequences, decoded=command)
+        frame = build_op_msg(1, 0, raw, sequences=sequences)
+        message = Message(frame, 1, 0, OP_MSG, 0, raw, sequences, decoded=command)
         if only_reads(body):
-            reply = await self._way.forward(connection, message)
+            reply = await self._channel.forward(connection, message)
             if self._now() >= self._end_until and "killCursors" not in body:
                 await self._confirm(body)
         else:
@@ -136,7 +136,7 @@ class ForeignDatabase(OneServer):
     async def _write(self, connection: Connection, message: Message) -> bytes | None:
         renewing = asyncio.get_running_loop().create_task(self._renew())
         try:
-            reply = await self._way.forward(connection, message)
+            reply = await self._channel.forward(connection, message)
         finally:
             renewing.cancel()
         with suppress(MongoError):
@@ -156,13 +156,13 @@ class ForeignDatabase(OneServer):
 
     async def _lease(self, *, begun: bool) -> bool:
         """Ask for a lease, for new writes or those that have begun; StaleDbVersion after a move."""
-        asked = self._now()
+        requested_at = self._now()
         reply = await self._config.command(
             "admin",
             {"_configsvrLease": self._row["_id"], "version": self._row["version"], "begun": begun},
         )
         if reply["seconds"]:
-            self._end_until = max(self._end_until, asked + reply["seconds"])
+            self._end_until = max(self._end_until, requested_at + reply["seconds"])
             if not begun:  # a write that begins last has time to ask for more
-                self._begin_until = asked + reply["seconds"] / 2
+                self._begin_until = requested_at + reply["seconds"] / 2
         return bool(reply["seconds"])

@@ -10,8 +10,10 @@ from psdb_base import bson_codec
 from psdb_base.values import Document
 from psdb_server.dispatch.replies import close_body, document_elements
 
-_OURS: Final = frozenset({"$audit", "$clusterTime", "runtimeConstants", "stmtId", "stmtIds"})
-_THEIRS: Final = frozenset(
+_CLUSTER_FIELDS: Final = frozenset(
+    {"$audit", "$clusterTime", "runtimeConstants", "stmtId", "stmtIds"}
+)
+_ENGINE_FIELDS: Final = frozenset(
     {
         "$clusterTime",
         "$configTime",
@@ -26,7 +28,7 @@ _THEIRS: Final = frozenset(
 
 def command_for(body: Document, engine: Document, mask: int) -> Document:
     """Return a command without what only this cluster, or not this engine, understands."""
-    command = {name: value for name, value in body.items() if name not in _OURS}
+    command = {name: value for name, value in body.items() if name not in _CLUSTER_FIELDS}
     if not engine["replicaSet"]:
         command.pop("txnNumber", None)
     if "lsid" in command:
@@ -51,9 +53,9 @@ def reply_elements(body: bytes, mask: int) -> bytes:
 
     An engine may count its cursors from 1. Under the mask they differ from all others here.
     """
-    found = _elements(body)
-    cursor = found.pop("cursor", None)
-    reply = _decoded(*(element for name, element in found.items() if name not in _THEIRS))
+    elements = _elements(body)
+    cursor = elements.pop("cursor", None)
+    reply = _decoded(*(element for name, element in elements.items() if name not in _ENGINE_FIELDS))
     if reply.pop("ok", 0) != 1:
         return document_elements({"ok": 0.0, **reply})
     for name in ("cursorsKilled", "cursorsNotFound"):
@@ -74,7 +76,7 @@ _CURSOR: Final = b"\x03cursor\x00"
 
 
 def _masked(numbers: list[object], mask: int) -> list[object]:
-    return [Int64(one ^ mask) if type(one) is Int64 else one for one in numbers]
+    return [Int64(number ^ mask) if type(number) is Int64 else number for number in numbers]
 
 
 def _elements(raw: bytes) -> dict[str, bytes]:

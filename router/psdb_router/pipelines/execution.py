@@ -27,13 +27,13 @@ from psdb_query.stages.table import STAGES
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
 from psdb_router.catalog.routing_table import RoutingTable, Target
-from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.row_ports import RowPorts
 from psdb_router.query_context import QueryContexts
-from psdb_router.reads.merged_cursors import Stream, open_streams
+from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.servers.shards import Shard
 from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.dispatch.operations import Operation
@@ -157,7 +157,7 @@ class RouterForeign:
                 "pipeline": list(pipeline.spec),
                 "let": let,
                 "$db": self._db,
-                **self._ports.passthrough.reading("allowDiskUse", "collation"),
+                **self._ports.passthrough.for_read("allowDiskUse", "collation"),
             },
         )
 
@@ -181,8 +181,8 @@ def _serves(spec: Document, path: str, collation: Collation | None) -> bool:
         return False
     if any(spec.get(name) for name in ("hidden", "partialFilterExpression", "sparse")):
         return False
-    own = spec.get("collation")
-    return (Compiled.parse(own) if own else None) == collation
+    default = spec.get("collation")
+    return (Compiled.parse(default) if default else None) == collation
 
 
 def _has_variables(spec: Any) -> bool:
@@ -192,7 +192,7 @@ def _has_variables(spec: Any) -> bool:
 async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> AsyncIterator[Batch]:
     """Read what a filter matches of a collection, wherever it is."""
     passthrough = ports.passthrough
-    command: Document = {"find": name, "filter": spec, **passthrough.reading()}
+    command: Document = {"find": name, "filter": spec, **passthrough.for_read()}
     # The pipeline's own, whatever the collection's default is.
     command["collation"] = passthrough.body.get("collation", {"locale": "simple"})
     try:
@@ -211,20 +211,24 @@ async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> As
             await stream.close()
 
 
-async def _open_anywhere(ports: RouterPorts, db: str, name: str, command: Document) -> list[Stream]:
+async def _open_anywhere(
+    ports: RouterPorts, db: str, name: str, command: Document
+) -> list[ShardCursor]:
     """Open a find on all shards that have to do with it."""
 
-    async def once() -> list[Stream]:
-        found = await ports.routing.find(db, name)
+    async def attempt() -> list[ShardCursor]:
+        placement = await ports.routing.find(db, name)
         targets: list[tuple[Shard, Routed | None]]
-        if isinstance(found, ChunkMap):
-            shards = shards_for(ports.contexts, found, command["filter"], {**command, "$db": db})
-            targets = await ports.routing.endpoints(found, shards)
+        if isinstance(placement, ChunkMap):
+            shards = shards_for(
+                ports.contexts, placement, command["filter"], {**command, "$db": db}
+            )
+            targets = await ports.routing.endpoints(placement, shards)
         else:
-            targets = [(found.channel, found.routed)]
-        return (await open_streams(ports.passthrough, db, command, targets))[0]
+            targets = [(placement.channel, placement.routed)]
+        return (await open_shard_cursors(ports.passthrough, db, command, targets))[0]
 
-    return await until_fresh(ports.routing, f"{db}.{name}", once)
+    return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
 
 
 async def _read_view(
@@ -232,8 +236,8 @@ async def _read_view(
 ) -> AsyncIterator[Batch]:
     """Read what a filter matches of a view over sharded collections: run its pipeline here."""
     passthrough = ports.passthrough
-    given, own = passthrough.body.get("collation"), view.get("collation")
-    if (Compiled.parse(given) if given else None) != (Compiled.parse(own) if own else None):
+    given, default = passthrough.body.get("collation"), view.get("collation")
+    if (Compiled.parse(given) if given else None) != (Compiled.parse(default) if default else None):
         raise MongoError(
             Code.OPTION_NOT_SUPPORTED_ON_VIEW,
             f"Cannot override a view's default collation: {db}.{name}",
@@ -243,7 +247,7 @@ async def _read_view(
         "aggregate": base,
         "pipeline": [*view["pipeline"], {"$match": spec}],
         "$db": db,
-        **passthrough.reading("allowDiskUse", "collation"),
+        **passthrough.for_read("allowDiskUse", "collation"),
     }
     async for batch in run_pipeline(ports, body):
         yield batch
@@ -255,16 +259,16 @@ async def run_pipeline(ports: RouterPorts, body: Document) -> AsyncIterator[Batc
     context, env = ports.contexts.for_command(body, ports.op)
     compiled = compile_pipeline(body["pipeline"], context, database=db, collection=name)
 
-    async def once() -> AsyncIterator[Batch]:
-        found = await ports.routing.find(db, name)
-        shards = target_shards(ports.contexts, found, compiled, body)
-        return await open_pipeline(ports, body, found, shards, split_pipeline(compiled), env)
+    async def attempt() -> AsyncIterator[Batch]:
+        placement = await ports.routing.find(db, name)
+        shards = target_shards(ports.contexts, placement, compiled, body)
+        return await open_pipeline(ports, body, placement, shards, split_pipeline(compiled), env)
 
-    async for batch in await until_fresh(ports.routing, f"{db}.{name}", once):
+    async for batch in await retry_on_stale(ports.routing, f"{db}.{name}", attempt):
         yield batch
 
 
-async def documents_of(stream: Stream, ports: RouterPorts) -> AsyncIterator[Batch]:
+async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator[Batch]:
     """Give a stream's documents in batches."""
     while True:
         if not stream.batch and not stream.at_end:
@@ -273,7 +277,7 @@ async def documents_of(stream: Stream, ports: RouterPorts) -> AsyncIterator[Batc
             return
         batch = with_scores([bson_codec.decode(raw) for raw in stream.batch])
         stream.batch.clear()
-        stream.ask()
+        stream.prefetch()
         yield batch
 
 
@@ -286,26 +290,26 @@ class RoutedSource(BatchSource):
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents."""
-        self._ports.passthrough.follow(op)
+        self._ports.passthrough.attach(op)
         return await super().fetch(op, count)
 
 
 def target_shards(
-    contexts: QueryContexts, found: ChunkMap | Target, compiled: Pipeline, body: Document
+    contexts: QueryContexts, placement: ChunkMap | Target, compiled: Pipeline, body: Document
 ) -> list[str]:
-    if isinstance(found, Target):
-        return [found.shard]
+    if isinstance(placement, Target):
+        return [placement.shard]
     source = compiled.source_stage
     if source is not None:
-        return found.owners if STAGES[source.name].on_every_shard else found.owners[:1]
+        return placement.owners if STAGES[source.name].on_every_shard else placement.owners[:1]
     match = compiled.leading().match
-    return shards_for(contexts, found, match.spec if match is not None else {}, body)
+    return shards_for(contexts, placement, match.spec if match is not None else {}, body)
 
 
 async def open_pipeline(
     ports: RouterPorts,
     body: Document,
-    found: ChunkMap | Target,
+    placement: ChunkMap | Target,
     shards: list[str],
     split: SplitPipeline,
     env: Env,
@@ -319,28 +323,30 @@ async def open_pipeline(
         scripted=ports.scripts is not None,
     )
     if type(body["aggregate"]) is not str:
-        return split.merger.run(_nothing(), run)  # such as $documents
+        return split.merger.run(_no_batches(), run)  # such as $documents
     command: Document = {
         "aggregate": body["aggregate"],
         "pipeline": split.shard_pipeline,
         "cursor": {"batchSize": _BATCH_DOCUMENTS},
         "fromRouter": True,
         WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
-        **ports.passthrough.reading(),
+        **ports.passthrough.for_read(),
     } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
     targets: list[tuple[Shard, Routed | None]]
-    if isinstance(found, ChunkMap):
-        targets = await ports.routing.endpoints(found, shards)
+    if isinstance(placement, ChunkMap):
+        targets = await ports.routing.endpoints(placement, shards)
     else:
-        targets = [(found.channel, found.routed)]
+        targets = [(placement.channel, placement.routed)]
     streams, _missing = await ports.op.wait(
-        open_streams(ports.passthrough, body["$db"], command, targets)
+        open_shard_cursors(ports.passthrough, body["$db"], command, targets)
     )
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
     return split.merger.run(_closing(merged, streams), run)
 
 
-async def _closing(merged: AsyncIterator[Batch], streams: list[Stream]) -> AsyncIterator[Batch]:
+async def _closing(
+    merged: AsyncIterator[Batch], streams: list[ShardCursor]
+) -> AsyncIterator[Batch]:
     try:
         async for batch in merged:
             yield batch
@@ -349,7 +355,7 @@ async def _closing(merged: AsyncIterator[Batch], streams: list[Stream]) -> Async
             await stream.close()
 
 
-async def _nothing() -> AsyncIterator[Batch]:
+async def _no_batches() -> AsyncIterator[Batch]:
     batches: tuple[Batch, ...] = ()
     for batch in batches:
         yield batch

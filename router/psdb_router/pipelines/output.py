@@ -16,13 +16,13 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.passthrough import Passthrough
-from psdb_router.writes.sharded_writes import ShardedWriter, WriteRun
+from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_server.arguments.out_target import replacement_options
 from psdb_world.ports import Random
 
-_UNIT_DOCUMENTS: Final = 256
+_BATCH_DOCUMENTS: Final = 256
 SIMPLE: Final = {"locale": "simple"}
 
 
@@ -46,41 +46,43 @@ class PipelineOutput:
     async def out(self, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
         """Fill a temporary collection on the primary shard, then rename it over the target."""
         db = target.database
-        found = await self._routing.find(db, target.collection, create=True)
-        if isinstance(found, ChunkMap):
+        placement = await self._routing.find(db, target.collection, create=True)
+        if isinstance(placement, ChunkMap):
             raise MongoError(
-                28769, f"namespace '{found.ns}' is sharded so it can't be used for $out"
+                28769, f"namespace '{placement.ns}' is sharded so it can't be used for $out"
             )
-        home = await self._routing.primary_target(db, create=True)
+        primary = await self._routing.primary_target(db, create=True)
         name = f"{OUT_PREFIX}{self._random.uuid().hex()}"
-        listed = await home.channel.command(
+        listed = await primary.channel.command(
             db, {"listCollections": 1, "filter": {"name": target.collection}}
         )
         old = next(iter(listed["cursor"]["firstBatch"]), None)
         options = replacement_options(target, None if old is None else old["options"])
-        await home.channel.command(db, {"create": name, **options})
+        await primary.channel.command(db, {"create": name, **options})
         try:
             if old is not None:
-                specs = await list_indexes(home.channel, db, target.collection)
-                there = [spec["name"] for spec in await list_indexes(home.channel, db, name)]
+                specs = await list_indexes(primary.channel, db, target.collection)
+                existing = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
                 specs = [
-                    {"collation": SIMPLE, **spec} for spec in specs if spec["name"] not in there
+                    {"collation": SIMPLE, **spec} for spec in specs if spec["name"] not in existing
                 ]  # what is listed without a collation must not take over the collection's
                 if specs:
-                    await home.channel.command(db, {"createIndexes": name, "indexes": specs})
+                    await primary.channel.command(db, {"createIndexes": name, "indexes": specs})
             async for batch in batches:
-                for at in range(0, len(batch), _UNIT_DOCUMENTS):
-                    part = batch[at : at + _UNIT_DOCUMENTS]
+                for at in range(0, len(batch), _BATCH_DOCUMENTS):
+                    part = batch[at : at + _BATCH_DOCUMENTS]
                     await self._insert(db, name, part)
                     await self._passthrough.op.checkpoint(len(part))
             self._passthrough.op.check()
             fields: Document = {"to": f"{db}.{target.collection}", "dropTarget": True}
-            if found.moved is None:
-                await home.channel.command("admin", {"renameCollection": f"{db}.{name}", **fields})
+            if placement.moved is None:
+                await primary.channel.command(
+                    "admin", {"renameCollection": f"{db}.{name}", **fields}
+                )
             else:
                 await rename_tracked(self._routing, self._random, f"{db}.{name}", fields)
         except BaseException:
-            await home.channel.command(db, {"drop": name})
+            await primary.channel.command(db, {"drop": name})
             raise
 
     async def _insert(self, db: str, name: str, batch: list[Document]) -> None:
@@ -93,16 +95,16 @@ class PipelineOutput:
         options: Document = {"ordered": ordered}
         if "bypassDocumentValidation" in passthrough.body:
             options["bypassDocumentValidation"] = passthrough.body["bypassDocumentValidation"]
-        return await WriteRun(self._writer, passthrough, db, name, options).all(writes)
+        return await WriteBatch(self._writer, passthrough, db, name, options).all(writes)
 
     async def merge_key(self, target: MergeTarget) -> MergeKey:
         """Find by what documents are the same; there has to be a unique index for it."""
         db, name, on = target.database, target.collection, target.on
-        found = await self._routing.find(db, name, create=True)
-        names = found.pattern.names if isinstance(found, ChunkMap) else ()
-        whole = tuple(dict.fromkeys(("_id", *names)))
-        if on is None or sorted(on) == sorted(whole):
-            return MergeKey(whole)
+        placement = await self._routing.find(db, name, create=True)
+        names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
+        default_key = tuple(dict.fromkeys(("_id", *names)))
+        if on is None or sorted(on) == sorted(default_key):
+            return MergeKey(default_key)
         for spec in await self._indexes.of(db, name):
             unique = spec.get("unique") or spec["name"] == "_id_"
             if (
@@ -120,8 +122,8 @@ class PipelineOutput:
         """Write a batch into the target as `$merge` says; return the first error of a statement."""
         failed: MongoError | None = None
         statements = target.statements(batch, env, key)
-        for at in range(0, len(statements), _UNIT_DOCUMENTS):
-            part = statements[at : at + _UNIT_DOCUMENTS]
+        for at in range(0, len(statements), _BATCH_DOCUMENTS):
+            part = statements[at : at + _BATCH_DOCUMENTS]
             error = await self._merge_part(target, part)
             failed = failed or error
             await self._passthrough.op.checkpoint(len(part))

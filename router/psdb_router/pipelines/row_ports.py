@@ -79,9 +79,9 @@ class RowPorts:
         return self._random.object_id()
 
 
-def _refused(what: str) -> MongoError:
+def _refused(feature: str) -> MongoError:
     return MongoError(
-        Code.NOT_IMPLEMENTED, f"{what} in a pipeline on the router is not supported by PSDB yet"
+        Code.NOT_IMPLEMENTED, f"{feature} in a pipeline on the router is not supported by PSDB yet"
     )
 
 

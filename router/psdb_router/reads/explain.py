@@ -8,7 +8,7 @@ from psdb_base.values import Document
 _TIMES = ("$clusterTime", "operationTime", "ok")
 
 
-def as_router(document: Document, shard: str, host: str) -> Document:
+def single_shard_explain(document: Document, shard: str, host: str) -> Document:
     """Wrap a shard's explain reply.
 
     Args:

@@ -24,7 +24,7 @@ def split_find(
     """Return the merge's key, the final projection, and the command for each shard."""
     body = passthrough.body
     context, env = contexts.for_command(body)
-    command = passthrough.own_fields("skip", "limit", "singleBatch") | passthrough.reading()
+    command = passthrough.command_fields("skip", "limit", "singleBatch") | passthrough.for_read()
     command[WHOLE_SHAPE] = hash_of(shape_of_command(body, body["$db"]))
     limit, skip = int(body.get("limit", 0)), int(body.get("skip", 0))
     if limit:
@@ -47,10 +47,10 @@ def split_find(
         from psdb_query.projection import compile_projection
 
         del command["projection"]  # it may take away what the order rests on
-        chosen = compile_filter(body.get("filter", {}), context)
-        projection = compile_projection(body["projection"], context, chosen)
+        matcher = compile_filter(body.get("filter", {}), context)
+        projection = compile_projection(body["projection"], context, matcher)
         if {"geoNearDistance", "geoNearPoint"} & projection.needs_meta:
-            near = chosen.near
+            near = matcher.near
         shape = lambda document: projection.apply(  # noqa: E731
             _without_score(document), _scored(document, env, near)
         )

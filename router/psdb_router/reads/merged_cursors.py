@@ -39,7 +39,7 @@ _UNREACHABLE: Final = frozenset(
 )
 
 
-class Stream:
+class ShardCursor:
     """The documents of one shard's cursor."""
 
     def __init__(
@@ -65,14 +65,14 @@ class Stream:
         """Nothing is left."""
         return not self.batch and not self.cursor_id
 
-    def ask(self) -> None:
+    def prefetch(self) -> None:
         """Have the next batch sent, if there is one and it was not asked for."""
         if self.cursor_id and self._next is None:
             command: Document = {
                 "getMore": Int64(self.cursor_id),
                 "collection": self._collection,
                 "batchSize": _GROWTH * (self._received + 1),
-                **self.passthrough.going_on(),
+                **self.passthrough.for_get_more(),
             }
             work = self.passthrough.send(self._channel, self._db, command)
             self._next = asyncio.get_running_loop().create_task(work)
@@ -80,18 +80,18 @@ class Stream:
     async def fill(self) -> None:
         """Wait until a document is there, or the end."""
         while not self.batch and self.cursor_id:
-            self.ask()
-            asked = self._next
-            assert asked is not None
+            self.prefetch()
+            request = self._next
+            assert request is not None
             try:
-                body = await asyncio.shield(asked)
+                body = await asyncio.shield(request)
             except asyncio.CancelledError:
-                asked.cancel()  # nobody wants the batch any more: the shard shall stop
+                request.cancel()  # nobody wants the batch any more: the shard shall stop
                 raise
             finally:
-                if asked.done() and self._next is asked:
+                if request.done() and self._next is request:
                     self._next = None
-                del asked  # it keeps its error, whose traceback refers to this frame
+                del request  # it keeps its error, whose traceback refers to this frame
             try:
                 self.cursor_id, batch = read_batch(body)
             except MongoError:
@@ -108,21 +108,21 @@ class Stream:
                 await self._channel.command(
                     self._db, {"killCursors": self._collection, "cursors": [Int64(cursor_id)]}
                 )
-        asked = self._next
-        if asked is not None:
-            await asyncio.gather(asked, return_exceptions=True)
-            if self._next is asked:
+        request = self._next
+        if request is not None:
+            await asyncio.gather(request, return_exceptions=True)
+            if self._next is request:
                 self._next = None
 
 
-async def open_streams(
+async def open_shard_cursors(
     passthrough: Passthrough,
     db: str,
     command: Document,
     targets: list[tuple[Shard, Routed | None]],
     *,
     partial: bool = False,
-) -> tuple[list[Stream], bool]:
+) -> tuple[list[ShardCursor], bool]:
     """Open a cursor on each target; all or none.
 
     Args:
@@ -170,11 +170,11 @@ def _streams(
     command: Document,
     targets: list[tuple[Shard, Routed | None]],
     bodies: list[bytes | BaseException],
-) -> tuple[list[Stream], list[BaseException]]:
+) -> tuple[list[ShardCursor], list[BaseException]]:
     """Return the streams of the replies that are cursors, and the errors of the others."""
     name = next(iter(command.values()))
     collection = name if type(name) is str else "$cmd.aggregate"
-    streams: list[Stream] = []
+    streams: list[ShardCursor] = []
     errors: list[BaseException] = []
     for (channel, _routed), body in zip(targets, bodies, strict=True):
         try:
@@ -184,7 +184,7 @@ def _streams(
         except (MongoError, asyncio.CancelledError) as error:
             errors.append(without_frames(error))
             continue
-        streams.append(Stream(passthrough, channel, db, collection, cursor_id, batch))
+        streams.append(ShardCursor(passthrough, channel, db, collection, cursor_id, batch))
     return streams, errors
 
 
@@ -206,7 +206,7 @@ class MergedSource:
 
     def __init__(
         self,
-        streams: list[Stream],
+        streams: list[ShardCursor],
         *,
         key: Key | None = None,
         skip: int = 0,
@@ -219,7 +219,7 @@ class MergedSource:
         self._streams = streams
         self._key = key
         self._skip = skip
-        self._left = limit or None
+        self._remaining = limit or None
         self._shape = shape
         self._heap: list[tuple[Any, int, bytes]] | None = None
         self.exhausted = False
@@ -227,12 +227,12 @@ class MergedSource:
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents, fewer when they are many bytes."""
         for stream in self._streams:
-            stream.passthrough.follow(op)
+            stream.passthrough.attach(op)
         found: list[bytes] = []
         size = 0
         wanted = count or FIRST_BATCH_COUNT
-        if self._left is not None:
-            wanted = min(wanted, self._left)
+        if self._remaining is not None:
+            wanted = min(wanted, self._remaining)
         while len(found) < wanted and size < REPLY_BATCH_BYTES_MAX:
             op.check()
             raw = await self._next()
@@ -247,13 +247,13 @@ class MergedSource:
             found.append(raw)
             size += len(raw)
             await op.checkpoint(1)
-        if self._left is not None:
-            self._left -= len(found)
-            if not self._left:
+        if self._remaining is not None:
+            self._remaining -= len(found)
+            if not self._remaining:
                 await self.close()
         for stream in self._streams:
             if not stream.batch:
-                stream.ask()
+                stream.prefetch()
         return found
 
     async def _next(self) -> bytes | None:
@@ -280,19 +280,19 @@ class MergedSource:
 
     async def _any(self) -> bytes | None:
         """Return a document of the first stream that has one; wait when none has."""
-        open_streams = [stream for stream in self._streams if not stream.at_end]
-        for stream in open_streams:
+        open_shard_cursors = [stream for stream in self._streams if not stream.at_end]
+        for stream in open_shard_cursors:
             if stream.batch:
                 return stream.batch.popleft()
-        for stream in open_streams:
-            stream.ask()
-        for stream in open_streams:
+        for stream in open_shard_cursors:
+            stream.prefetch()
+        for stream in open_shard_cursors:
             await self._fill(stream)
             if stream.batch:
                 return stream.batch.popleft()
         return None
 
-    async def _fill(self, stream: Stream) -> None:
+    async def _fill(self, stream: ShardCursor) -> None:
         try:
             await stream.fill()
         except MongoError as error:

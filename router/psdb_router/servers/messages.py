@@ -13,17 +13,17 @@ from psdb_wire.frames import Message, append_fields
 from psdb_world.hybrid_clock import HybridClock
 
 NOT_OK: Final = b"\x01ok\x00\0\0\0\0\0\0\0\0"
-ARRAYS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
+STATEMENT_FIELDS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
 """Where the write commands have their statements."""
 _TIMES: Final = ("$clusterTime", "operationTime")
 
 
 def as_forwarded(message: Message) -> bytes:
     """Return a client's message as a shard gets it: with what it relies on behind its fields."""
-    behind = b"" if message.routed is None else message.routed.elements
+    extra = b"" if message.routed is None else message.routed.elements
     if message.own is not None:
-        behind += bson_codec.encode(message.own)[4:-1]
-    return append_fields(message.raw, behind) if behind else message.raw
+        extra += bson_codec.encode(message.own)[4:-1]
+    return append_fields(message.raw, extra) if extra else message.raw
 
 
 def observe_cluster_time(clock: HybridClock, reply: bytes) -> None:

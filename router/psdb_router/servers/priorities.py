@@ -45,36 +45,36 @@ _CONTROL: Final = ENDING | {
 _CURSORS_MAX: Final = 100_000
 
 
-class Lanes:
+class RequestPriorities:
     """Tells the lane of each request to a server; remembers which cursors wait for news."""
 
     def __init__(self) -> None:
-        self._waiting: dict[int, None] = {}
+        self._long_polls: dict[int, None] = {}
 
     def of(self, body: Document) -> Priority:
         """Return the lane of a command."""
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
-            return Priority.LONG_POLL if body[name] in self._waiting else Priority.ORDINARY
+            return Priority.LONG_POLL if body[name] in self._long_polls else Priority.ORDINARY
         return Priority.CONTROL if name in _CONTROL or name.startswith("_") else Priority.ORDINARY
 
     def note(self, body: Document, reply: bytes) -> None:
         """Take note of a cursor that a reply opens or ends."""
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
-            if body[name] in self._waiting:
+            if body[name] in self._long_polls:
                 cursor = read_cursor(reply[BODY_AT:])
                 if cursor is None or not cursor[0]:
-                    del self._waiting[body[name]]
-        elif _waits(name, body):
+                    del self._long_polls[body[name]]
+        elif _opens_long_poll(name, body):
             cursor = read_cursor(reply[BODY_AT:])
             if cursor is not None and cursor[0]:
-                if len(self._waiting) >= _CURSORS_MAX:
-                    del self._waiting[next(iter(self._waiting))]
-                self._waiting[Int64(cursor[0])] = None
+                if len(self._long_polls) >= _CURSORS_MAX:
+                    del self._long_polls[next(iter(self._long_polls))]
+                self._long_polls[Int64(cursor[0])] = None
 
 
-def _waits(name: str, body: Document) -> bool:
+def _opens_long_poll(name: str, body: Document) -> bool:
     """Tell whether a command opens a cursor that waits for news."""
     if name == "find":
         return bool(body.get("awaitData"))

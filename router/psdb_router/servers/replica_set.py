@@ -22,12 +22,12 @@ from psdb_base.values import Document
 from psdb_router.servers import topology
 from psdb_router.servers.messages import NOT_OK, as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX
-from psdb_router.servers.priorities import Lanes
+from psdb_router.servers.priorities import RequestPriorities
 from psdb_router.servers.selection import (
     Preference,
     allowed,
     is_idempotent,
-    may_send_again,
+    may_retry,
     preference_of,
 )
 from psdb_router.servers.topology import ReplicaSet, Server
@@ -122,7 +122,7 @@ class ReplicaSetShard:
         self._selection_seconds = selection_seconds
         self._members: dict[str, _Member] = {}
         self._cursors: dict[int, str] = {}
-        self._lanes = Lanes()
+        self._priorities = RequestPriorities()
         self._changed: asyncio.Future[None] | None = None
         self._closed = False
         self._last_request_id = 0
@@ -135,15 +135,15 @@ class ReplicaSetShard:
         body = message.decoded
         if body is None:
             message.decoded = body = bson_codec.decode(message.body)
-        return await self._request(as_forwarded(message), body, again=may_send_again(body))
+        return await self._request(as_forwarded(message), body, retry=may_retry(body))
 
     async def command(self, db: str, command: Document) -> Document:
         """Run a command of the router's own; raise the error of a reply that is not ok."""
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
         raw = bson_codec.encode({**command, "$db": db})
         message = build_op_msg(self._last_request_id, 0, raw)
-        again = may_send_again(command) or is_idempotent(command)
-        reply = await self._request(message, command, again=again, own=True)
+        retry = may_retry(command) or is_idempotent(command)
+        reply = await self._request(message, command, retry=retry, internal=True)
         return raise_for(bson_codec.decode(reply[BODY_AT:]))
 
     def pools(self) -> list[ConnectionPool]:
@@ -162,17 +162,17 @@ class ReplicaSetShard:
             self._seen.update(known)
             self.view = self.view.with_hosts(tuple(known))
             if self._members:
-                self._look()
+                self._sync_monitors()
         return True
 
     def follow(self) -> str | None:
         """Look at the members from now on; return the set's `host` by its primary's list."""
         if not self._members:
-            self._look()
+            self._sync_monitors()
         primary = self.view.primary
         return None if primary is None else f"{self.view.name}/{','.join(primary.hosts)}"
 
-    def is_away(self) -> bool:
+    def lacks_primary(self) -> bool:
         """Tell whether the set has no primary, as far as its members have told."""
         return bool(self._members) and self.view.primary is None
 
@@ -187,7 +187,7 @@ class ReplicaSetShard:
     # -- one command --------------------------------------------------------------------------
 
     async def _request(
-        self, raw: bytes, body: Document, *, again: bool, own: bool = False
+        self, raw: bytes, body: Document, *, retry: bool, internal: bool = False
     ) -> bytes:
         """Send a message to the member for it, again where that is allowed."""
         preference = preference_of(body)
@@ -196,20 +196,22 @@ class ReplicaSetShard:
             attempts -= 1
             address = self._cursor_owner(body) or await self._select(preference, body)
             try:
-                reply = await self._member(address).pool.request(raw, lane=self._lanes.of(body))
+                reply = await self._member(address).pool.request(
+                    raw, lane=self._priorities.of(body)
+                )
             except MongoError as error:
-                self._failed(address, str(error))
-                if again and attempts and error.code in _UNREACHABLE and not _is_bound(body):
+                self._mark_unknown(address, str(error))
+                if retry and attempts and error.code in _UNREACHABLE and not _is_bound(body):
                     continue
                 raise
             code = _failure(reply)
             if code:
-                self._refused(address, code)
-                if attempts and (again or (own and code in _REFUSED)) and not _is_bound(body):
+                self._on_state_error(address, code)
+                if attempts and (retry or (internal and code in _REFUSED)) and not _is_bound(body):
                     continue
             else:
                 self._note_cursor(address, body, reply)
-                self._lanes.note(body, reply)
+                self._priorities.note(body, reply)
             return reply
 
     async def _select(self, preference: Preference, body: Document) -> str:
@@ -226,7 +228,7 @@ class ReplicaSetShard:
         return found[self._world.random.below(len(found))].address
 
     async def _wait_for(self, preference: Preference, seconds: float) -> list[Server]:
-        self._look()
+        self._sync_monitors()
         try:
             async with asyncio.timeout(seconds):
                 while True:
@@ -254,30 +256,30 @@ class ReplicaSetShard:
 
     def _note_cursor(self, address: str, body: Document, reply: bytes) -> None:
         """Remember which member has a cursor, for as long as it is open."""
-        asked = _cursor_of(body)
+        cursor_id = _cursor_of(body)
         cursor = read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
             if len(self._cursors) >= CURSORS_MAX:
                 del self._cursors[next(iter(self._cursors))]
             self._cursors[cursor[0]] = address
-        elif asked is not None and (cursor is not None or "killCursors" in body):
-            self._cursors.pop(asked, None)  # an error such as "in use" leaves it open
+        elif cursor_id is not None and (cursor is not None or "killCursors" in body):
+            self._cursors.pop(cursor_id, None)  # an error such as "in use" leaves it open
 
     # -- what becomes known -------------------------------------------------------------------
 
-    def _failed(self, address: str, reason: str) -> None:
+    def _mark_unknown(self, address: str, reason: str) -> None:
         """Note that a member cannot be reached; its monitor looks at once."""
         server = self.view.server(address)
         if server is not None and server.kind != topology.UNKNOWN:
-            self._learn(topology.unknown(address, reason))
+            self._update(topology.unknown(address, reason))
         self._wake(address)
 
-    def _refused(self, address: str, code: int) -> None:
+    def _on_state_error(self, address: str, code: int) -> None:
         """Note that a member says it is not what it was taken for."""
         if code in RETRYABLE_CODES and code not in _UNREACHABLE:
-            self._failed(address, f"it answered with code {code}")
+            self._mark_unknown(address, f"it answered with code {code}")
 
-    def _learn(self, server: Server) -> None:
+    def _update(self, server: Server) -> None:
         """Take over news of one member."""
         before = self.view
         self.view = before.updated(server)
@@ -288,7 +290,7 @@ class ReplicaSetShard:
             now = self.view.server(one.address)
             if one.kind == topology.PRIMARY and (now is None or now.kind != topology.PRIMARY):
                 self._wake(one.address)  # a primary that was deposed may hang: find out
-        self._look()
+        self._sync_monitors()
         self._notify()
 
     def _notify(self) -> None:
@@ -312,13 +314,15 @@ class ReplicaSetShard:
             member.task = asyncio.get_running_loop().create_task(self._monitor(member))
         return member
 
-    def _look(self) -> None:
+    def _sync_monitors(self) -> None:
         """See that each member has its monitor, and strangers have none."""
         if self._closed:
             return
         for address in self.view.addresses:
             self._member(address)
-        for address in [one for one in self._members if self.view.server(one) is None]:
+        for address in [
+            candidate for candidate in self._members if self.view.server(candidate) is None
+        ]:
             member = self._members.pop(address)
             closing = asyncio.get_running_loop().create_task(member.close())
             closing.add_done_callback(lambda _: None)
@@ -328,16 +332,16 @@ class ReplicaSetShard:
         known: Document | None = None
         while not self._closed:
             try:
-                known = await self._look_at(member, known)
+                known = await self._check_member(member, known)
             except MongoError as error:
                 known = None
                 await member.monitor.close()
                 member.monitor = member._make(size_max=1)
                 await member.drop()
-                self._learn(topology.unknown(member.address, str(error)))
+                self._update(topology.unknown(member.address, str(error)))
                 await asyncio.sleep(PAUSE_SECONDS)
 
-    async def _look_at(self, member: _Member, known: Document | None) -> Document | None:
+    async def _check_member(self, member: _Member, known: Document | None) -> Document | None:
         """Ask one member; return its topology version."""
         clock = self._world.clock
         hello: Document = {"hello": 1}
@@ -346,15 +350,15 @@ class ReplicaSetShard:
             hello |= {"topologyVersion": known, "maxAwaitTimeMS": int(AWAIT_SECONDS * 1000)}
             seconds += AWAIT_SECONDS
         start = clock.monotonic()
-        asked = member.monitor.command("admin", hello, timeout_seconds=seconds)
-        reply = await _unless(member.wake, asked) if known is not None else await asked
+        request = member.monitor.command("admin", hello, timeout_seconds=seconds)
+        reply = await _unless_woken(member.wake, request) if known is not None else await request
         if reply is None:
             return None  # woken: ask again, and want the answer at once
         now = clock.monotonic()
         if known is None:
             sample = now - start
             member.round_trip += (sample - member.round_trip) * (0.2 if member.round_trip else 1)
-        self._learn(
+        self._update(
             topology.described(member.address, reply, now=now, round_trip=member.round_trip)
         )
         server = self.view.server(member.address)
@@ -364,9 +368,9 @@ class ReplicaSetShard:
         return server.version
 
 
-async def _unless(wake: asyncio.Event, asked: Awaitable[Document]) -> Document | None:
+async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Document | None:
     """Return what was asked for, None as soon as `wake` is set."""
-    task = asyncio.ensure_future(asked)
+    task = asyncio.ensure_future(request)
     waker = asyncio.ensure_future(wake.wait())
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 

@@ -61,7 +61,7 @@ def allowed(view: ReplicaSet, preference: Preference, heartbeat_seconds: float) 
     secondaries = _tagged(
         _fresh(
             view,
-            [one for one in view.servers if one.kind == SECONDARY],
+            [member for member in view.servers if member.kind == SECONDARY],
             preference,
             heartbeat_seconds,
         ),
@@ -70,8 +70,8 @@ def allowed(view: ReplicaSet, preference: Preference, heartbeat_seconds: float) 
     if mode == "secondaryPreferred" and not secondaries:
         return [] if primary is None else [primary]
     if mode == "nearest":
-        everyone = [one for one in view.servers if one.kind in (PRIMARY, SECONDARY)]
-        return _near(_tagged(_fresh(view, everyone, preference, heartbeat_seconds), preference))
+        candidates = [member for member in view.servers if member.kind in (PRIMARY, SECONDARY)]
+        return _near(_tagged(_fresh(view, candidates, preference, heartbeat_seconds), preference))
     return _near(secondaries)
 
 
@@ -82,7 +82,7 @@ def _fresh(
     if not preference.staleness_max:
         return servers
     primary = view.primary
-    newest = max((one.last_write_ms or 0 for one in servers), default=0)
+    newest = max((member.last_write_ms or 0 for member in servers), default=0)
 
     def staleness(server: Server) -> float:
         if server.kind == PRIMARY:
@@ -93,7 +93,7 @@ def _fresh(
         latest = (primary.last_write_ms or 0) / 1000
         return (server.updated - write) - (primary.updated - latest) + heartbeat_seconds
 
-    return [one for one in servers if staleness(one) <= preference.staleness_max]
+    return [member for member in servers if staleness(member) <= preference.staleness_max]
 
 
 def _tagged(servers: list[Server], preference: Preference) -> list[Server]:
@@ -101,15 +101,15 @@ def _tagged(servers: list[Server], preference: Preference) -> list[Server]:
     if not preference.tag_sets:
         return servers
     for tag_set in preference.tag_sets:
-        found = [one for one in servers if all(tag in one.tags for tag in tag_set)]
+        found = [member for member in servers if all(tag in member.tags for tag in tag_set)]
         if found:
             return found
     return []
 
 
 def _near(servers: list[Server]) -> list[Server]:
-    fastest = min((one.round_trip for one in servers), default=0.0)
-    return [one for one in servers if one.round_trip <= fastest + LATENCY_WINDOW_SECONDS]
+    fastest = min((member.round_trip for member in servers), default=0.0)
+    return [member for member in servers if member.round_trip <= fastest + LATENCY_WINDOW_SECONDS]
 
 
 _READS: Final = frozenset(
@@ -157,7 +157,7 @@ def only_reads(body: Document) -> bool:
     return name in ("getMore", "killCursors") or (name in _READS and not _writes(body))
 
 
-def may_send_again(body: Document) -> bool:
+def may_retry(body: Document) -> bool:
     """Tell whether a command may be carried out twice: a read, or a retryable write.
 
     Of a transaction only what ends it may be: all else it has once, or not at all.
@@ -165,12 +165,12 @@ def may_send_again(body: Document) -> bool:
     name = next(iter(body), "")
     if "txnNumber" in body:
         return "autocommit" not in body or name in ENDING
-    return name in _AGAIN and not _writes(body)
+    return name in _RETRYABLE and not _writes(body)
 
 
-_AGAIN: Final = _READS | {"hello", "ping"}
+_RETRYABLE: Final = _READS | {"hello", "ping"}
 
-_TWICE: Final = frozenset(
+_IDEMPOTENT: Final = frozenset(
     {
         "addShard",
         "addShardToZone",
@@ -202,11 +202,13 @@ _TWICE: Final = frozenset(
         "transitionToDedicatedConfigServer",
     }
 )
-_ONCE: Final = frozenset({"_shardsvrMoveRange"})
+_NOT_IDEMPOTENT: Final = frozenset({"_shardsvrMoveRange"})
 """Its sender looks how it ended before it asks again."""
 
 
 def is_idempotent(command: Document) -> bool:
     """Tell whether a command of the cluster's own may be carried out twice, one after the other."""
     name = next(iter(command), "")
-    return name in _TWICE or (name.startswith(("_configsvr", "_shardsvr")) and name not in _ONCE)
+    return name in _IDEMPOTENT or (
+        name.startswith(("_configsvr", "_shardsvr")) and name not in _NOT_IDEMPOTENT
+    )

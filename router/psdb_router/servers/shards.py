@@ -12,7 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_router.servers.messages import as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX
-from psdb_router.servers.priorities import Lanes
+from psdb_router.servers.priorities import RequestPriorities
 from psdb_server.auth import client_login
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel, run_command
@@ -22,9 +22,9 @@ from psdb_wire.handshake import as_server
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
-LOOK_SECONDS: Final = 2.0
+PROBE_AFTER_SECONDS: Final = 2.0
 """A request that has waited so long makes the router look whether its server is there."""
-SIGN_SECONDS: Final = 10.0
+PROBE_TIMEOUT_SECONDS: Final = 10.0
 """A single server that has given no sign of life for so long is not there."""
 CONFIG_IN_PROCESS: Final = "config/in-process:0"
 """The `host` of a config server in the router's own process."""
@@ -53,7 +53,7 @@ class Shard(Protocol):
         """Return its `host` as the members of a set tell it now, None while that is not known."""
         ...
 
-    def is_away(self) -> bool:
+    def lacks_primary(self) -> bool:
         """Tell whether it is known that nobody there takes writes now."""
         ...
 
@@ -62,7 +62,7 @@ class Shard(Protocol):
         ...
 
 
-class OneServer:
+class StandaloneServer:
     """What is true of a server that is a member of no set."""
 
     def leads_to(self, _host: str) -> bool:
@@ -73,12 +73,12 @@ class OneServer:
         """Return None: it stays where it is."""
         return None
 
-    def is_away(self) -> bool:
+    def lacks_primary(self) -> bool:
         """Tell that this is not known before it is asked."""
         return False
 
 
-class RemoteShard(OneServer):
+class RemoteShard(StandaloneServer):
     """A single server in another process.
 
     While a request waits for its answer the server is asked for a sign of life on a connection of
@@ -96,7 +96,7 @@ class RemoteShard(OneServer):
         self._waiting: dict[int, None] = {}
         self._last_request = 0
         self._watch: asyncio.Task[None] | None = None
-        self._lanes = Lanes()
+        self._priorities = RequestPriorities()
 
     async def forward(self, _connection: Connection, message: Message) -> bytes | None:
         """Send the client's bytes, with what they rely on behind them."""
@@ -119,26 +119,28 @@ class RemoteShard(OneServer):
         number = self._last_request
         self._waiting[number] = None
         if self._watch is None:
-            self._watch = asyncio.get_running_loop().create_task(self._look_after())
+            self._watch = asyncio.get_running_loop().create_task(self._watch_liveness())
         try:
-            reply = await self._pool.request(raw, lane=self._lanes.of(body))
-            self._lanes.note(body, reply)
+            reply = await self._pool.request(raw, lane=self._priorities.of(body))
+            self._priorities.note(body, reply)
             return reply
         finally:
             del self._waiting[number]
 
-    async def _look_after(self) -> None:
+    async def _watch_liveness(self) -> None:
         """Fail requests that wait for a server that is gone; ends when none waits."""
         probe = self._make()
         try:
             while self._waiting:
                 latest = self._last_request
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(PROBE_AFTER_SECONDS)
                 oldest = next(iter(self._waiting), None)
                 if oldest is None or oldest > latest:
                     continue
                 try:
-                    await probe.command("admin", {"hello": 1}, timeout_seconds=SIGN_SECONDS)
+                    await probe.command(
+                        "admin", {"hello": 1}, timeout_seconds=PROBE_TIMEOUT_SECONDS
+                    )
                 except MongoError:
                     await probe.close()
                     probe = self._make()
@@ -159,7 +161,7 @@ class RemoteShard(OneServer):
         await self._pool.close()
 
 
-class LocalShard(OneServer):
+class LocalShard(StandaloneServer):
     """A shard in this process: messages are handed over as they are, already taken apart.
 
     Attributes:

@@ -178,7 +178,7 @@ class ReplicaSet(Struct, frozen=True):
             if other.kind == PRIMARY and other.address != server.address:
                 view = view.with_server(unknown(other.address, "there is a newer primary"))
         view = view.with_server(server).with_hosts(server.hosts)
-        kept = tuple(one for one in view.servers if one.address in server.hosts)
+        kept = tuple(member for member in view.servers if member.address in server.hosts)
         return replace(view, servers=kept)
 
     def _with_secondary(self, server: Server) -> ReplicaSet:
@@ -191,17 +191,21 @@ class ReplicaSet(Struct, frozen=True):
 
     def with_server(self, server: Server) -> ReplicaSet:
         """Return the view with what is known of one member replaced."""
-        servers = tuple(server if one.address == server.address else one for one in self.servers)
+        servers = tuple(
+            server if member.address == server.address else member for member in self.servers
+        )
         return replace(self, servers=servers)
 
     def with_hosts(self, hosts: tuple[str, ...]) -> ReplicaSet:
         """Return the view with members not known before."""
-        fresh = [Server(host) for host in hosts if self.server(host) is None]
-        if not fresh:
+        added = [Server(host) for host in hosts if self.server(host) is None]
+        if not added:
             return self
-        servers = sorted((*self.servers, *fresh), key=lambda one: one.address)
+        servers = sorted((*self.servers, *added), key=lambda member: member.address)
         return replace(self, servers=tuple(servers))
 
     def without(self, address: str) -> ReplicaSet:
         """Return the view without a member."""
-        return replace(self, servers=tuple(one for one in self.servers if one.address != address))
+        return replace(
+            self, servers=tuple(member for member in self.servers if member.address != address)
+        )

@@ -6,38 +6,44 @@ import asyncio
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_router.transactions.sessions import RoutedTransaction, abort_parts
+from psdb_router.transactions.sessions import RoutedTransaction, abort_participants
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 
 
-async def commit_own(transaction: RoutedTransaction, concern: Document) -> Document:
+async def commit_internal(transaction: RoutedTransaction, concern: Document) -> Document:
     """Commit a transaction that the router has begun by itself; return the shard's reply."""
     transaction.ended = True
-    written = transaction.written
+    writers = transaction.writers
     await confirm_reads(transaction)
-    if not written:
+    if not writers:
         return {}
     command: Document = {"commitTransaction": 1}
-    if len(written) > 1:
+    if len(writers) > 1:
         command = {
             "coordinateCommitTransaction": 1,
             "participants": transaction.commit_participants(),
         }
-    return await written[0].channel.command("admin", {**command, **transaction.fields(), **concern})
+    return await writers[0].channel.command("admin", {**command, **transaction.fields(), **concern})
 
 
 async def confirm_reads(transaction: RoutedTransaction) -> None:
     """End the parts that have only read; where one cannot confirm that, nothing is committed."""
-    readers = [part for part in transaction.parts.values() if part.begun and not part.writes]
+    readers = [
+        participant
+        for participant in transaction.participants.values()
+        if participant.begun and not participant.writes
+    ]
     if not readers:
         return
     commit: Document = {"commitTransaction": 1, **transaction.fields()}
     try:
-        await asyncio.gather(*(part.channel.command("admin", commit) for part in readers))
+        await asyncio.gather(
+            *(participant.channel.command("admin", commit) for participant in readers)
+        )
     except MongoError as error:
         if error.code in RETRYABLE_CODES:
             raise  # it may be asked again
-        transaction.refused = error
-        await abort_parts(transaction)
+        transaction.abort_cause = error
+        await abort_participants(transaction)
         raise
-    transaction.are_reads_confirmed = True
+    transaction.reads_confirmed = True

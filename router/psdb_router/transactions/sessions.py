@@ -26,7 +26,7 @@ from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
 from psdb_world.hybrid_clock import HybridClock
 
-_OWN_FIELDS: Final = frozenset(
+_TRANSACTION_FIELDS: Final = frozenset(
     {"autocommit", "lsid", "readConcern", "startTransaction", "txnNumber", "writeConcern"}
 )
 
@@ -87,9 +87,9 @@ class RoutedTransaction:
             self._read_concern.get("level") == "snapshot"
             and "atClusterTime" not in self._read_concern
         )
-        self.parts: dict[Shard, Participant] = {}
-        self.ended = self.are_reads_confirmed = False
-        self.refused: MongoError | None = None
+        self.participants: dict[Shard, Participant] = {}
+        self.ended = self.reads_confirmed = False
+        self.abort_cause: MongoError | None = None
         if self._chooses_time:
             self._choose_time()
 
@@ -99,18 +99,18 @@ class RoutedTransaction:
         self, connection: Connection, channel: Shard, message: Message
     ) -> bytes | None:
         """Send a message to a shard as a part of the transaction; return the reply."""
-        part = self.parts.get(channel)
-        if part is None:
-            part = Participant(channel, self._routing.name_of(channel))
-            self.parts[channel] = part
+        participant = self.participants.get(channel)
+        if participant is None:
+            participant = Participant(channel, self._routing.name_of(channel))
+            self.participants[channel] = participant
         body = message.decoded
         assert body is not None, "the router has decoded it"
-        part.writes = part.writes or next(iter(body)) in _WRITING
-        reply = await channel.forward(connection, self._message(message, body, part))
+        participant.writes = participant.writes or next(iter(body)) in _WRITING
+        reply = await channel.forward(connection, self._message(message, body, participant))
         if reply is not None:
             observe_cluster_time(self._clock, reply)
-        if not part.begun:
-            part.begun = code_of(reply) not in _NOT_BEGUN
+        if not participant.begun:
+            participant.begun = code_of(reply) not in _NOT_BEGUN
         return reply
 
     def _choose_time(self) -> None:
@@ -122,7 +122,7 @@ class RoutedTransaction:
         time = clock.now if clock.now.time else clock.tick()
         self._read_concern = {"level": "snapshot", "atClusterTime": time}
 
-    async def begin_anew(self) -> bool:
+    async def restart(self) -> bool:
         """Choose another time, for the first statement to be run once more; False: not again.
 
         A shard that has kept no old versions yet does so from the first time it is asked for them.
@@ -130,33 +130,33 @@ class RoutedTransaction:
         if not self._chooses_time:
             return False
         self._chooses_time = False
-        if not await abort_parts(self):
+        if not await abort_participants(self):
             return False  # a shard may still have what it did
-        self.parts = {}
+        self.participants = {}
         self._choose_time()
         return True
 
-    def _message(self, message: Message, body: Document, part: Participant) -> Message:
+    def _message(self, message: Message, body: Document, participant: Participant) -> Message:
         """Return a message as the shard has to see it: the first one there begins the part."""
-        if "autocommit" in body and "startTransaction" in body and not part.begun:
+        if "autocommit" in body and "startTransaction" in body and not participant.begun:
             if "atClusterTime" not in self._read_concern:
                 return message
-        elif "autocommit" in body and part.begun and "startTransaction" not in body:
+        elif "autocommit" in body and participant.begun and "startTransaction" not in body:
             return message
-        return remade(message, self._command(body, part))
+        return with_body(message, self._command(body, participant))
 
-    def _command(self, command: Document, part: Participant) -> Document:
-        own = {name: value for name, value in command.items() if name not in _OWN_FIELDS}
-        return {**own, **self.fields(part)}
+    def _command(self, command: Document, participant: Participant) -> Document:
+        fields = {name: value for name, value in command.items() if name not in _TRANSACTION_FIELDS}
+        return {**fields, **self.fields(participant)}
 
-    def fields(self, part: Participant | None = None) -> Document:
+    def fields(self, participant: Participant | None = None) -> Document:
         """Return what makes a command a part of it; for a shard that knows it, or one that does."""
         fields: Document = {
             "lsid": self._session,
             "txnNumber": Int64(self.number),
             "autocommit": False,
         }
-        if part is not None and not part.begun:
+        if participant is not None and not participant.begun:
             fields["startTransaction"] = True
             if self._read_concern:
                 fields["readConcern"] = self._read_concern
@@ -168,12 +168,19 @@ class RoutedTransaction:
     def commit_participants(self) -> list[Document]:
         """Return the `participants` argument of `coordinateCommitTransaction`."""
         host_of = self._routing.host_of
-        return [{"shard": part.shard, "host": host_of(part.shard)} for part in self.written]
+        return [
+            {"shard": participant.shard, "host": host_of(participant.shard)}
+            for participant in self.writers
+        ]
 
     @property
-    def written(self) -> list[Participant]:
+    def writers(self) -> list[Participant]:
         """The parts that have written; the first one's shard knows how the transaction ends."""
-        return [part for part in self.parts.values() if part.writes and part.begun]
+        return [
+            participant
+            for participant in self.participants.values()
+            if participant.writes and participant.begun
+        ]
 
 
 _WRITING: Final = frozenset(
@@ -191,7 +198,7 @@ def code_of(reply: Any) -> int:
     return code
 
 
-def remade(message: Message, body: Document) -> Message:
+def with_body(message: Message, body: Document) -> Message:
     """Return a message with another body."""
     raw_body = bson_codec.encode(body)
     raw = build_op_msg(message.request_id, 0, raw_body, sequences=message.sequences)
@@ -221,13 +228,13 @@ class RoutedTransactions:
                 has not seen begin, or has ended.
 
         """
-        known, generic = self.find(request), request.generic
+        current, generic = self.find(request), request.generic
         if generic.start_transaction:
             assert generic.txn_number is not None, "checked with the generic arguments"
-            if known is not None:
+            if current is not None:
                 raise MongoError(
                     Code.CONFLICTING_OPERATION_IN_PROGRESS,
-                    f"txnNumber {known.number} for session {known.lsid.id.hex()} already started",
+                    f"txnNumber {current.number} for session {current.lsid.id.hex()} already started",
                 )
             begun = self.create(request.body["lsid"], generic.txn_number, generic.read_concern)
             earlier = self.latest.get(begun.lsid)
@@ -235,36 +242,36 @@ class RoutedTransactions:
             if earlier is not None:
                 await self.abort(earlier)
             return begun
-        if known is None:
+        if current is None:
             raise unknown(request)
-        if known.refused is not None:
-            raise aborted(known)
-        return known
+        if current.abort_cause is not None:
+            raise aborted(current)
+        return current
 
     def find(self, request: Request) -> RoutedTransaction | None:
         """Return the transaction that a command names, None where this router has not seen it."""
         generic = request.generic
         assert generic.lsid is not None, "checked with the generic arguments"
         assert generic.txn_number is not None, "checked with the generic arguments"
-        known = self.latest.get(generic.lsid)
-        if known is not None and generic.txn_number < known.number:
+        current = self.latest.get(generic.lsid)
+        if current is not None and generic.txn_number < current.number:
             raise MongoError(
                 Code.TRANSACTION_TOO_OLD,
-                f"txnNumber {generic.txn_number} is less than last txnNumber {known.number} seen "
-                f"in session {known.lsid.id.hex()}",
+                f"txnNumber {generic.txn_number} is less than last txnNumber {current.number} seen "
+                f"in session {current.lsid.id.hex()}",
             )
-        return known if known is not None and known.number == generic.txn_number else None
+        return current if current is not None and current.number == generic.txn_number else None
 
     async def abort(self, transaction: RoutedTransaction) -> None:
         """End a transaction on its shards, which would else end it when its time is over."""
         if transaction.ended:
             return
         transaction.ended = True
-        await abort_parts(transaction)
+        await abort_participants(transaction)
 
     def abort_soon(self, transaction: RoutedTransaction) -> None:
         """End a transaction for which nobody waits any more, as others may wait for its end."""
-        task = asyncio.get_running_loop().create_task(abort_parts(transaction))
+        task = asyncio.get_running_loop().create_task(abort_participants(transaction))
         self._aborting.append(task)
         task.add_done_callback(self._aborting.remove)
 
@@ -289,28 +296,36 @@ def aborted(transaction: RoutedTransaction) -> MongoError:
     )
 
 
-async def abort_parts(transaction: RoutedTransaction) -> bool:
+async def abort_participants(transaction: RoutedTransaction) -> bool:
     """End all parts of a transaction; False when a shard has not said so, and time does it."""
 
-    async def end(part: Participant) -> bool:
+    async def end(participant: Participant) -> bool:
         try:
-            await part.channel.command("admin", {"abortTransaction": 1, **transaction.fields()})
+            await participant.channel.command(
+                "admin", {"abortTransaction": 1, **transaction.fields()}
+            )
         except MongoError as error:
             return error.code == Code.NO_SUCH_TRANSACTION
         return True
 
     return all(
-        await asyncio.gather(*(end(part) for part in transaction.parts.values() if part.begun))
+        await asyncio.gather(
+            *(
+                end(participant)
+                for participant in transaction.participants.values()
+                if participant.begun
+            )
+        )
     )
 
 
-def with_token(reply: Any, transaction: RoutedTransaction) -> Any:
+def with_recovery_token(reply: Any, transaction: RoutedTransaction) -> Any:
     """Return a reply with what lets another router ask how the transaction has ended.
 
     The shard that it names is the first one written to: who has only read may begin anew.
     """
-    written = transaction.written
-    token: Document = {"recoveryToken": ({"recoveryShardId": written[0].shard} if written else {})}
+    writers = transaction.writers
+    token: Document = {"recoveryToken": ({"recoveryShardId": writers[0].shard} if writers else {})}
     if type(reply) is dict:
         return reply | token
     elements = bson_codec.encode(token)[4:-1]

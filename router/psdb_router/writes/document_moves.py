@@ -18,19 +18,23 @@ from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
-from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import decoded
-from psdb_router.transactions.commit import commit_own
-from psdb_router.transactions.sessions import RoutedTransaction, RoutedTransactions, abort_parts
+from psdb_router.transactions.commit import commit_internal
+from psdb_router.transactions.sessions import (
+    RoutedTransaction,
+    RoutedTransactions,
+    abort_participants,
+)
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
 from psdb_wire.channel import error_of
 from psdb_world.hybrid_clock import HybridClock
 
 T = TypeVar("T")
-LEAVING: Final = "leaving"
+MOVED_FIELD: Final = "leaving"
 """The field of a shard's reply with the documents it has taken out; of its error in their stead."""
-LEAVING_MARK: Final = b"leaving\x00"
+MOVED_FIELD_BYTES: Final = b"leaving\x00"
 """How a reply looks that may have it."""
 ATTEMPTS_MAX: Final = 12
 _PAUSE_SECONDS: Final = 0.002
@@ -40,12 +44,12 @@ _CONVERTED: Final = (
 )
 
 
-def would_leave(error: MongoError) -> bool:
+def needs_transaction(error: MongoError) -> bool:
     """Tell whether a shard has refused a retryable write that has to become a transaction."""
-    return error.code == Code.WOULD_CHANGE_OWNING_SHARD and LEAVING in error.extra
+    return error.code == Code.WOULD_CHANGE_OWNING_SHARD and MOVED_FIELD in error.extra
 
 
-def not_alone() -> MongoError:
+def batch_size_error() -> MongoError:
     """Return the error of such an update that is one of several statements."""
     return MongoError(
         Code.INVALID_OPTIONS,
@@ -64,14 +68,14 @@ class DocumentMover:
         self._clock = clock
         self._transactions = transactions
 
-    async def settle(
+    async def insert_moved(
         self, passthrough: Passthrough, db: str, name: str, reply: Document
     ) -> Document:
         """Insert the documents that a shard has taken out; return its reply without them.
 
         Never raises a stale-version error: the update has run and must not be retried.
         """
-        for document in reply.pop(LEAVING, ()):
+        for document in reply.pop(MOVED_FIELD, ()):
             try:
                 await self._insert(passthrough, db, name, document)
             except MongoError as error:
@@ -92,19 +96,19 @@ class DocumentMover:
     ) -> None:
         raw = bson_codec.encode(document)
 
-        async def once() -> None:
-            found = await self._routing.find(db, name, create=False)
-            if isinstance(found, ChunkMap):
-                shard = found.shard_of(found.pattern.key(document))
+        async def attempt() -> None:
+            placement = await self._routing.find(db, name, create=False)
+            if isinstance(placement, ChunkMap):
+                shard = placement.shard_of(placement.pattern.key(document))
                 channel = await self._routing.shard(shard)
-                routed: Routed | None = found.routed(shard)
+                routed: Routed | None = placement.routed(shard)
             else:
-                channel, routed = found.channel, found.routed
+                channel, routed = placement.channel, placement.routed
             command = {
                 "insert": name,
                 "bypassDocumentValidation": True,
                 "bypassEmptyTsReplacement": True,
-                **passthrough.writing(),
+                **passthrough.for_write(),
                 # So the insert is later than the deletion: change streams tell them in this order.
                 "$clusterTime": {"clusterTime": self._clock.now},
             }
@@ -116,7 +120,7 @@ class DocumentMover:
                 error.extra.pop("index", None)
                 raise error
 
-        await until_fresh(self._routing, f"{db}.{name}", once)
+        await retry_on_stale(self._routing, f"{db}.{name}", attempt)
 
     async def as_transaction(
         self, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
@@ -133,10 +137,10 @@ class DocumentMover:
             transaction = self._transactions.create(client["lsid"], int(client["txnNumber"]), {})
             op.transaction = transaction
             try:
-                return await work(), await commit_own(transaction, concern)
+                return await work(), await commit_internal(transaction, concern)
             except MongoError as error:
-                if not await _is_undone(transaction, error) or attempt == ATTEMPTS_MAX:
-                    raise _outside(error) from error
+                if not await _abort_for_retry(transaction, error) or attempt == ATTEMPTS_MAX:
+                    raise _without_labels(error) from error
             except asyncio.CancelledError:
                 self._transactions.abort_soon(transaction)
                 raise
@@ -146,7 +150,7 @@ class DocumentMover:
         raise AssertionError("the last attempt returns or raises")
 
 
-async def _is_undone(transaction: RoutedTransaction, error: MongoError) -> bool:
+async def _abort_for_retry(transaction: RoutedTransaction, error: MongoError) -> bool:
     """Abort a transaction; tell whether it may be begun anew by the same number.
 
     Not when a shard has not answered, as what was sent there may still be on its way; nor when it
@@ -154,11 +158,11 @@ async def _is_undone(transaction: RoutedTransaction, error: MongoError) -> bool:
     """
     if transaction.ended:
         return False
-    aborted = await abort_parts(transaction)
+    aborted = await abort_participants(transaction)
     return aborted and is_transient(error.code) and error.code not in RETRYABLE_CODES
 
 
-def _outside(error: MongoError) -> MongoError:
+def _without_labels(error: MongoError) -> MongoError:
     """Return an error as a client sees it that has begun no transaction: without its labels."""
     plain = MongoError(error.code, error.message, extra=dict(error.extra))
     return plain if error.code == Code.DUPLICATE_KEY else plain.with_context(_CONVERTED)

@@ -47,7 +47,7 @@ class KeylessWriter:
     clock: HybridClock
 
 
-class Look:
+class WriteAttempt:
     """A look for what one statement is to hit, and what follows from it.
 
     Args:
@@ -70,7 +70,7 @@ class Look:
         passthrough: Passthrough,
         db: str,
         name: str,
-        found: ChunkMap,
+        chunk_map: ChunkMap,
         statement: Document,
         statement_id: int = 0,
     ) -> None:
@@ -78,9 +78,13 @@ class Look:
         self._passthrough = passthrough
         self._db = db
         self._name = name
-        self._found = found
+        self._chunk_map = chunk_map
         self._statement = {k: v for k, v in statement.items() if v is not None}
-        self._command = {"_shardsvrFindForWrite": name, **self._statement, **passthrough.internal()}
+        self._command = {
+            "_shardsvrFindForWrite": name,
+            **self._statement,
+            **passthrough.for_internal(),
+        }
         self.attempt: Document | None = None
         client = passthrough.body
         if "txnNumber" in client and passthrough.op.transaction is None:
@@ -93,10 +97,10 @@ class Look:
 
     def routed(self, shard: str, upserted: Document | None = None) -> Routed:
         """Return what a request to a shard relies on."""
-        versions = self._found.routed(shard).shard
+        versions = self._chunk_map.routed(shard).shard
         return Routed(versions, attempt=self.attempt, upserted=upserted)
 
-    async def one(self, shards: list[str]) -> tuple[str, Document | None] | None:
+    async def choose_target(self, shards: list[str]) -> tuple[str, Document | None] | None:
         """Choose the document to be hit.
 
         Returns:
@@ -128,8 +132,8 @@ class Look:
             sorter = compile_sort(self._statement["sort"], context)
             candidates.sort(key=lambda pair: sorter.key(pair[1], env))
         shard, document = candidates[0]
-        about = targeting.key_of_document(self._found.pattern, document)
-        return shard, {**about, "_id": {"$eq": document.get("_id", MISSING)}}
+        key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
+        return shard, {**key_filter, "_id": {"$eq": document.get("_id", MISSING)}}
 
     async def upsert(self, update: Document, options: Document) -> tuple[str, Routed]:
         """Make the document of an upsert that matches nothing.
@@ -159,7 +163,7 @@ class Look:
                 self._statement["filter"], {**env, **constants}, lambda: new_id
             ),
         )
-        shard = self._found.shard_of(self._found.pattern.key(document))
+        shard = self._chunk_map.shard_of(self._chunk_map.pattern.key(document))
         return shard, self.routed(shard, document)
 
     async def _evaluated(self, context: CompileContext, work: Callable[[], Document]) -> Document:
@@ -170,12 +174,12 @@ class Look:
         return await engine.run(self._passthrough.op, work)
 
 
-def is_overtaken(error: MongoError) -> bool:
+def is_superseded(error: MongoError) -> bool:
     """Tell whether a shard refused an attempt since a later one at the statement has begun."""
     return bool(error.extra.get("overtaken"))
 
 
-def must_contain_key() -> MongoError:
+def missing_shard_key_error() -> MongoError:
     """Return the error of an upsert of many without the shard key."""
     return MongoError(
         Code.SHARD_KEY_NOT_FOUND,

@@ -28,19 +28,24 @@ from psdb_base.shard_keys import Range
 from psdb_base.shard_versions import Routed, lineage
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
-from psdb_router.catalog.chunk_map import ChunkMap, Piece
+from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
-from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
-from psdb_router.servers.messages import ARRAYS
-from psdb_router.writes.document_moves import LEAVING, DocumentMover, not_alone, would_leave
+from psdb_router.servers.messages import STATEMENT_FIELDS
+from psdb_router.writes.document_moves import (
+    MOVED_FIELD,
+    DocumentMover,
+    batch_size_error,
+    needs_transaction,
+)
 from psdb_router.writes.keyless_writes import (
     ATTEMPTS_MAX,
     KeylessWriter,
-    Look,
-    is_overtaken,
-    must_contain_key,
+    WriteAttempt,
+    is_superseded,
+    missing_shard_key_error,
 )
 from psdb_router.writes.statements import Result, Write
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -57,7 +62,7 @@ class ShardedWriter:
     mover: DocumentMover
 
 
-class WriteRun:
+class WriteBatch:
     """Statements of one kind on one collection, on their way.
 
     Args:
@@ -100,7 +105,7 @@ class WriteRun:
         pending = deque(writes)
         while pending:
             try:
-                await until_fresh(self._routing, self.ns, partial(self._round, pending))
+                await retry_on_stale(self._routing, self.ns, partial(self._round, pending))
             except MongoError as error:
                 if error.code not in STALE_CODES:
                     raise
@@ -117,13 +122,13 @@ class WriteRun:
 
         There may be as many rounds as statements, so none looks at more than it sends.
         """
-        found = await self._routing.find(self.db, self.name, create=True)
-        taken, again, stale = await self._some(found, pending)
-        if stale is not None and stale.code in STALE_CODES and len(again) == taken:
+        placement = await self._routing.find(self.db, self.name, create=True)
+        taken, retries, stale = await self._run_next(placement, pending)
+        if stale is not None and stale.code in STALE_CODES and len(retries) == taken:
             raise stale
         for _ in range(taken):
             pending.popleft()
-        pending.extendleft(reversed(again))
+        pending.extendleft(reversed(retries))
 
     def _give_up(self, pending: deque[Write], stale: MongoError) -> None:
         """Fail the statements that are left: the command as a whole must not be run again."""
@@ -131,91 +136,99 @@ class WriteRun:
             Code.QUERY_PLAN_KILLED,
             f"the routing of {self.ns} does not come to rest: {stale.message}",
         )
-        left = islice(pending, 1 if self.ordered else None)
-        self.result.errors += [(write.index, error) for write in left]
+        rejected = islice(pending, 1 if self.ordered else None)
+        self.result.errors += [(write.index, error) for write in rejected]
 
-    async def _some(
-        self, found: ChunkMap | Target, pending: deque[Write]
+    async def _run_next(
+        self, placement: ChunkMap | Target, pending: deque[Write]
     ) -> tuple[int, list[Write], MongoError | None]:
         """Run the next statements; return how many, which go out again, and what was stale."""
-        if pending[0].left is not None and isinstance(found, Target) and found.moved:
-            found = found.moved  # it was unsharded in the middle of a write of many
+        if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
+            placement = placement.moved  # it was unsharded in the middle of a write of many
         planned: dict[str, list[Write]] = {}
         for write in pending:
             try:
-                shards = self._shards(found, write)
+                shards = self._shards(placement, write)
             except MongoError as error:
                 if planned:
                     break
                 self.result.errors.append((write.index, error))
                 return 1, [], None
-            if write.leaves or len(shards) != 1 or (write.multi and isinstance(found, ChunkMap)):
+            if (
+                write.changes_shard
+                or len(shards) != 1
+                or (write.multi and isinstance(placement, ChunkMap))
+            ):
                 if planned:
                     break
-                stale = await self._alone(found, write, shards)
+                stale = await self._run_single(placement, write, shards)
                 return 1, [] if stale is None else [write], stale
             if self.ordered and planned and shards[0] not in planned:
                 break
             planned.setdefault(shards[0], []).append(write)
         done = await asyncio.gather(
-            *(self._batch(found, shard, part) for shard, part in planned.items())
+            *(self._batch(placement, shard, part) for shard, part in planned.items())
         )
         stale = next((error for _left, error in done if error is not None), None)
-        again = {write.index for left, _error in done for write in left}
+        retries = {write.index for rejected, _error in done for write in rejected}
         taken = sum(map(len, planned.values()))
-        return taken, [write for write in islice(pending, taken) if write.index in again], stale
+        return taken, [write for write in islice(pending, taken) if write.index in retries], stale
 
-    def _shards(self, found: ChunkMap | Target, write: Write) -> list[str]:
+    def _shards(self, placement: ChunkMap | Target, write: Write) -> list[str]:
         """Return the shards a statement is for."""
-        if write.left is not None:
-            self._follow(found, write)
-        if isinstance(found, Target):
-            return [found.shard]
-        pattern = found.pattern
+        if write.remaining is not None:
+            self._follow_resharding(placement, write)
+        if isinstance(placement, Target):
+            return [placement.shard]
+        pattern = placement.pattern
         if write.kind == "insert":
-            return [found.shard_of(pattern.key(write.document))]
+            return [placement.shard_of(pattern.key(write.document))]
         spec = write.document.get("q", {})
         if type(spec) is not dict:
-            return found.owners[:1]
+            return placement.owners[:1]
         collation = write.document.get("collation")
         key = targeting.exact_key(pattern, spec, collation)
-        if write.elsewhere:
-            return found.owners
+        if write.retarget_upsert:
+            return placement.owners
         if key is not None:
-            return [found.shard_of(key)]
-        body = {**self.options, "collation": collation or found.row.get("defaultCollation")}
+            return [placement.shard_of(key)]
+        body = {**self.options, "collation": collation or placement.row.get("defaultCollation")}
         context, env = self._writer.contexts.for_command(body)
         ranges = targeting.key_ranges(pattern, spec, context, env)
         if write.document.get("upsert"):
-            return self._upsert_shards(found, write, ranges)
-        return found.shards_of(ranges) or found.owners[:1]
+            return self._upsert_shards(placement, write, ranges)
+        return placement.shards_of(ranges) or placement.owners[:1]
 
-    def _follow(self, found: ChunkMap | Target, write: Write) -> None:
+    def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:
         """Keep what is left of a write of many over a resharding; 175 for another collection."""
-        now = found.moved if isinstance(found, Target) else found
-        if now is None or lineage(now.row) != lineage(write.of):
+        current = placement.moved if isinstance(placement, Target) else placement
+        if current is None or lineage(current.row) != lineage(write.collection):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or sharded anew meanwhile"
             )
-        if now.row["timestamp"] != write.of["timestamp"]:
-            write.former += ({"key": write.of["key"], "ranges": _bounds(write.left or [])},)
-            write.left = [piece for shard in now.owners for piece in now.pieces_of(shard)]
-            write.of = now.row
+        if current.row["timestamp"] != write.collection["timestamp"]:
+            write.former_ranges += (
+                {"key": write.collection["key"], "ranges": _bounds(write.remaining or [])},
+            )
+            write.remaining = [
+                piece for shard in current.owners for piece in current.ranges_of(shard)
+            ]
+            write.collection = current.row
 
-    def _upsert_shards(self, found: ChunkMap, write: Write, ranges: list[Range]) -> list[str]:
+    def _upsert_shards(self, chunk_map: ChunkMap, write: Write, ranges: list[Range]) -> list[str]:
         """Return the one shard of a filter that names the whole key, else all that there are."""
         is_point = len(ranges) == 1 and ranges[0][1] == targeting.after_prefix(ranges[0][0])
-        if is_point and not found.shards_of(ranges)[1:]:
-            return found.shards_of(ranges)
+        if is_point and not chunk_map.shards_of(ranges)[1:]:
+            return chunk_map.shards_of(ranges)
         if write.multi:
-            raise must_contain_key()
-        return found.owners
+            raise missing_shard_key_error()
+        return chunk_map.owners
 
     # -- one shard -------------------------------------------------------------------------------
 
     def _command(self, kind: str, writes: list[Write]) -> Document:
         """Make the command for some statements, without them."""
-        command = {kind: self.name, **self.options, **self.passthrough.writing()}
+        command = {kind: self.name, **self.options, **self.passthrough.for_write()}
         if "txnNumber" in command:
             command["stmtIds"] = [self._statement_id(write) for write in writes]
         return command
@@ -227,41 +240,43 @@ class WriteRun:
 
     async def _batch(
         self,
-        found: ChunkMap | Target,
+        placement: ChunkMap | Target,
         shard: str,
         writes: list[Write],
         routed: Routed | None = None,
     ) -> tuple[list[Write], MongoError | None]:
         """Send statements to a shard; return those that it found stale."""
         kind = writes[0].kind
-        if isinstance(found, ChunkMap):
+        if isinstance(placement, ChunkMap):
             channel = await self._routing.shard(shard)
-            routed = routed or found.routed(shard)
+            routed = routed or placement.routed(shard)
         else:
-            channel, routed = found.channel, found.routed
+            channel, routed = placement.channel, placement.routed
         raws = [w.raw if w.kind == "insert" else bson_codec.encode(w.document) for w in writes]
         command = self._command(kind, writes)
         body = bson_codec.decode(
-            await self.passthrough.send(channel, self.db, command, routed, [(ARRAYS[kind], raws)])
+            await self.passthrough.send(
+                channel, self.db, command, routed, [(STATEMENT_FIELDS[kind], raws)]
+            )
         )
         if body.get("ok") != 1.0:
             error = error_of(body)
-            if self._routing.learn(error, self.ns):
+            if self._routing.invalidate_for(error, self.ns):
                 return writes, error
             raise error
-        return await self.take(writes, body)
+        return await self.record_reply(writes, body)
 
-    async def take(
+    async def record_reply(
         self, writes: list[Write], body: Document
     ) -> tuple[list[Write], MongoError | None]:
         """Count what a shard did; return what it found stale, and what it did not come to.
 
         Documents that it has taken out are inserted where they belong.
         """
-        if LEAVING in body:
+        if MOVED_FIELD in body:
             if self.size > 1:
-                raise not_alone()
-            await self._writer.mover.settle(self.passthrough, self.db, self.name, body)
+                raise batch_size_error()
+            await self._writer.mover.insert_moved(self.passthrough, self.db, self.name, body)
         stale: list[Write] = []
         stale_error: MongoError | None = None
         failed: set[int] = set()
@@ -270,12 +285,12 @@ class WriteRun:
             error.extra.pop("index", None)
             at = int(row["index"])
             failed.add(at)
-            if self._routing.learn(error, self.ns):
+            if self._routing.invalidate_for(error, self.ns):
                 stale.append(writes[at])
                 stale_error = error
             elif error.code == Code.WOULD_CHANGE_OWNING_SHARD:
-                writes[at].leaves = would_leave(error)
-                writes[at].elsewhere = not writes[at].leaves
+                writes[at].changes_shard = needs_transaction(error)
+                writes[at].retarget_upsert = not writes[at].changes_shard
                 stale.append(writes[at])
                 stale_error = stale_error or error
             else:
@@ -309,22 +324,22 @@ class WriteRun:
 
     # -- several shards --------------------------------------------------------------------------
 
-    async def _alone(
-        self, found: ChunkMap | Target, write: Write, shards: list[str]
+    async def _run_single(
+        self, placement: ChunkMap | Target, write: Write, shards: list[str]
     ) -> MongoError | None:
         """Run a statement that is not for exactly one shard; return why it goes out again."""
         try:
-            if write.leaves:
+            if write.changes_shard:
                 await self._as_transaction(write)
                 return None
-            assert isinstance(found, ChunkMap)
+            assert isinstance(placement, ChunkMap)
             if write.multi:
-                await self._multi(found, write, shards)
+                await self._multi(placement, write, shards)
             else:
-                await self._one_of(found, write, shards)
+                await self._run_keyless(placement, write, shards)
         except MongoError as error:
-            write.leaves = would_leave(error)
-            if write.leaves or self._routing.learn(error, self.ns):
+            write.changes_shard = needs_transaction(error)
+            if write.changes_shard or self._routing.invalidate_for(error, self.ns):
                 return error
             if error.code in INTERRUPTION_CODES:
                 raise
@@ -336,13 +351,13 @@ class WriteRun:
     async def _as_transaction(self, write: Write) -> None:
         """Run an update that gives its document to another shard."""
         if self.size > 1:
-            raise not_alone()
+            raise batch_size_error()
 
         async def work() -> Result:
-            run = WriteRun(
+            run = WriteBatch(
                 self._writer, self.passthrough, self.db, self.name, self.options, self.statement_ids
             )
-            result = await run.all([replace(write, leaves=False)])
+            result = await run.all([replace(write, changes_shard=False)])
             for _index, error in result.errors:
                 raise error
             return result
@@ -350,55 +365,55 @@ class WriteRun:
         self.result, reply = await self._writer.mover.as_transaction(self.passthrough, work)
         self.result.concern_error = reply.get("writeConcernError")
 
-    async def _multi(self, found: ChunkMap, write: Write, shards: list[str]) -> None:
+    async def _multi(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update or delete all that match: each range of keys once, wherever it is.
 
         Raises what a shard says that was stale; `write` knows then what is left.
         """
         if write.document.get("upsert"):
-            raise must_contain_key()
-        parts: dict[str, list[Piece] | None] = dict.fromkeys(shards)
-        if write.left is not None:
+            raise missing_shard_key_error()
+        parts: dict[str, list[ChunkRange] | None] = dict.fromkeys(shards)
+        if write.remaining is not None:
             parts = {
                 shard: pieces
-                for shard in found.owners
-                if (pieces := found.common(shard, write.left))
+                for shard in chunk_map.owners
+                if (pieces := chunk_map.common(shard, write.remaining))
             }
-        answers = await asyncio.gather(
-            *(self._multi_part(found, shard, write, part) for shard, part in parts.items())
+        errors = await asyncio.gather(
+            *(self._multi_part(chunk_map, shard, write, part) for shard, part in parts.items())
         )
         stale = {
-            shard: error for shard, error in zip(parts, answers, strict=True) if error is not None
+            shard: error for shard, error in zip(parts, errors, strict=True) if error is not None
         }
         if not stale:
             return
-        if write.left is not None or len(stale) < len(parts):
-            write.left = [
-                piece for shard in stale for piece in parts[shard] or found.pieces_of(shard)
+        if write.remaining is not None or len(stale) < len(parts):
+            write.remaining = [
+                piece for shard in stale for piece in parts[shard] or chunk_map.ranges_of(shard)
             ]
-            write.of = found.row
+            write.collection = chunk_map.row
         raise next(iter(stale.values()))
 
     async def _multi_part(
-        self, found: ChunkMap, shard: str, write: Write, part: list[Piece] | None
+        self, chunk_map: ChunkMap, shard: str, write: Write, part: list[ChunkRange] | None
     ) -> MongoError | None:
         """Run one shard's part; return what was stale, in which case nothing was done."""
-        ranges = None if part is None else [*_bounds(part), *write.former]
+        ranges = None if part is None else [*_bounds(part), *write.former_ranges]
         command = self._command(write.kind, [write])
         body = bson_codec.decode(
             await self.passthrough.send(
                 await self._routing.shard(shard),
                 self.db,
                 command,
-                found.routed(shard, ranges),
-                [(ARRAYS[write.kind], [bson_codec.encode(write.document)])],
+                chunk_map.routed(shard, ranges),
+                [(STATEMENT_FIELDS[write.kind], [bson_codec.encode(write.document)])],
             )
         )
         problem = body if body.get("ok") != 1.0 else next(iter(body.get("writeErrors", ())), None)
         if problem is not None:
             error = error_of({**problem, "ok": 0.0})
             error.extra.pop("index", None)
-            if self._routing.learn(error, self.ns):
+            if self._routing.invalidate_for(error, self.ns):
                 return error
             if body.get("ok") == 1.0:
                 self._count([write], body, {})
@@ -408,16 +423,16 @@ class WriteRun:
             self.result.concern_error = body["writeConcernError"]
         return None
 
-    async def _one_of(self, found: ChunkMap, write: Write, shards: list[str]) -> None:
+    async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update or delete one document of several shards, or insert one."""
         document = write.document
         for _ in range(ATTEMPTS_MAX):
-            look = Look(
+            attempt = WriteAttempt(
                 self._writer.keyless,
                 self.passthrough,
                 self.db,
                 self.name,
-                found,
+                chunk_map,
                 {
                     "filter": document.get("q", {}),
                     "sort": document.get("sort"),
@@ -427,33 +442,37 @@ class WriteRun:
                 },
                 self._statement_id(write),
             )
-            chosen = await look.one(shards)
-            about: Document | None = None
+            chosen = await attempt.choose_target(shards)
+            document_filter: Document | None = None
             if chosen is not None:
-                shard, about = chosen
-                routed = look.routed(shard)
+                shard, document_filter = chosen
+                routed = attempt.routed(shard)
             elif document.get("upsert"):
-                shard, routed = await look.upsert(document, self.options)
+                shard, routed = await attempt.upsert(document, self.options)
             else:
                 return
             statement = (
                 document
-                if about is None
-                else {**document, "q": {"$and": [about, document.get("q", {})]}}
+                if document_filter is None
+                else {**document, "q": {"$and": [document_filter, document.get("q", {})]}}
             )
-            if await self._did(found, shard, Write(write.index, write.kind, statement), routed):
+            if await self._send_targeted(
+                chunk_map, shard, Write(write.index, write.kind, statement), routed
+            ):
                 return
             # The document has changed meanwhile: look again.
         raise MongoError(Code.WRITE_CONFLICT, "the document to be written changes all the time")
 
-    async def _did(self, found: ChunkMap, shard: str, write: Write, routed: Routed) -> bool:
+    async def _send_targeted(
+        self, chunk_map: ChunkMap, shard: str, write: Write, routed: Routed
+    ) -> bool:
         """Send a statement about one document; False when it had no effect."""
         result = self.result
         before = result.matched + result.deleted + len(result.upserted)
-        _stale, error = await self._batch(found, shard, [write], routed)
+        _stale, error = await self._batch(chunk_map, shard, [write], routed)
         if error is not None:
             raise error
-        if result.errors and is_overtaken(result.errors[-1][1]):
+        if result.errors and is_superseded(result.errors[-1][1]):
             result.errors.pop()
             return False
         if result.errors and result.errors[-1][0] == write.index:
@@ -461,5 +480,5 @@ class WriteRun:
         return result.matched + result.deleted + len(result.upserted) > before
 
 
-def _bounds(pieces: list[Piece]) -> list[Document]:
+def _bounds(pieces: list[ChunkRange]) -> list[Document]:
     return [{"min": low, "max": high} for _, _, low, high in pieces]

@@ -9,11 +9,11 @@ from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_router.catalog.chunk_map import Piece
+from psdb_router.catalog.chunk_map import ChunkRange
 from psdb_router.catalog.routing_table import STALE_CODES
 from psdb_server.dispatch.replies import write_error
 
-AGAIN_CODES: Final = STALE_CODES | {int(Code.WOULD_CHANGE_OWNING_SHARD)}
+REROUTE_WRITE_CODES: Final = STALE_CODES | {int(Code.WOULD_CHANGE_OWNING_SHARD)}
 """Errors of statements that have done nothing and go out once more."""
 
 
@@ -39,11 +39,11 @@ class Write:
     kind: str
     document: Document
     raw: bytes = b""
-    elsewhere: bool = False
-    leaves: bool = False
-    left: list[Piece] | None = None
-    of: Any = None
-    former: tuple[Document, ...] = ()
+    retarget_upsert: bool = False
+    changes_shard: bool = False
+    remaining: list[ChunkRange] | None = None
+    collection: Any = None
+    former_ranges: tuple[Document, ...] = ()
 
     @property
     def multi(self) -> bool:

@@ -134,4 +134,4 @@ def test_news_lead_to_the_same(drawn: list[tuple[str, int, str]]) -> None:
             assert (known.owners, known.version) == (whole.owners, whole.version)
             for one in SHARDS:
                 assert known.routed(one).document == whole.routed(one).document
-                assert known.pieces_of(one) == whole.pieces_of(one)
+                assert known.ranges_of(one) == whole.ranges_of(one)

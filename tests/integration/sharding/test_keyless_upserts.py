@@ -14,7 +14,7 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 
 from psdb.launch.cluster import LocalCluster
 from psdb_router.servers.shards import LocalShard
-from psdb_router.writes.keyless_writes import Look
+from psdb_router.writes.keyless_writes import WriteAttempt
 from psdb_world.real import real_world
 
 
@@ -178,16 +178,16 @@ async def overtaken(dbpath: Path, monkeypatch: pytest.MonkeyPatch) -> list[dict[
         ],
     }
     looked, go_on = asyncio.Event(), asyncio.Event()
-    look = Look.one
+    look = WriteAttempt.choose_target
 
-    async def one(self: Look, shards: list[str]) -> Any:
+    async def one(self: WriteAttempt, shards: list[str]) -> Any:
         found = await look(self, shards)
         if not looked.is_set():
             looked.set()
             await go_on.wait()
         return found
 
-    monkeypatch.setattr(Look, "one", one)
+    monkeypatch.setattr(WriteAttempt, "choose_target", one)
     first = asyncio.create_task(router.command("a", statement))
     await looked.wait()
     await router.command("a", {"insert": "c", "documents": [{"_id": 1, "x": 1, "k": 1}]})

@@ -16,7 +16,7 @@ ROUTER_COMMAND = "router/psdb_router/commands/routed/change_streams.py"
 RULES = {
     "what_is_decided_late": (MEMBER + "stream.py", "self._settled(changes),", "changes,"),
     "events_come_in_its_order": (MEMBER + "events.py", "if not staged:", "if True:"),
-    "a_quiet_shard": (ROUTER + "merged.py", "stream.tell(time)", "pass"),
+    "a_quiet_shard": (ROUTER + "merged.py", "stream.advance_time(time)", "pass"),
     "a_shard_that_joins": (ROUTER_COMMAND, "routing.shards()) > 1", "routing.shards()) < 0"),
     "of_a_removed_shard": (ROUTER_COMMAND, "if begin < lost:", "if False:"),
     "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),

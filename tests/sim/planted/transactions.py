@@ -84,7 +84,7 @@ FAULTS: tuple[Fault, ...] = (
         "what was only read is not confirmed",
         "sim.test_interleavings:test_what_was_read_elsewhere_may_be_undone",
         "psdb_router.commands.transactions",
-        "    if not transaction.are_reads_confirmed:\n",
+        "    if not transaction.reads_confirmed:\n",
         "    if False:\n",
     ),
     _by_both(

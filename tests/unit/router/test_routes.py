@@ -9,7 +9,7 @@ import pytest
 
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.routing_table import RoutingTable
-from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, until_fresh
+from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, retry_on_stale
 from psdb_router.commands.routes import ROUTES
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
@@ -46,19 +46,19 @@ def table() -> RoutingTable:
 
 def test_stale_work_is_done_again_after_a_look() -> None:
     routing = table()
-    assert asyncio.run(until_fresh(routing, "db.c", Work(stale(), stale()))) == 3
+    assert asyncio.run(retry_on_stale(routing, "db.c", Work(stale(), stale()))) == 3
     assert list(routing._known) == ["db.d"]
 
 
 def test_other_errors_are_told_at_once() -> None:
     work = Work(MongoError(Code.BAD_VALUE, "bad"), stale())
     with pytest.raises(MongoError, match="bad"):
-        asyncio.run(until_fresh(table(), "db.c", work))
+        asyncio.run(retry_on_stale(table(), "db.c", work))
     assert work.runs == 1
 
 
 def test_a_routing_that_does_not_come_to_rest_ends_in_its_error() -> None:
     work = Work(*(stale() for _ in range(2 * ATTEMPTS_MAX)))
     with pytest.raises(MongoError, match="stale"):
-        asyncio.run(until_fresh(table(), "db.c", work))
+        asyncio.run(retry_on_stale(table(), "db.c", work))
     assert work.runs == ATTEMPTS_MAX

@@ -134,7 +134,7 @@ def test_news_take_the_place_of_what_they_overlap() -> None:
     assert after.shard_of(after.pattern.key({"a": 1})) == "s9"
     assert after.shard_of(after.pattern.key({"a": 3})) == "s1"
     assert after.version == Timestamp(2, 1)
-    pieces = found.pieces_of("s1")
+    pieces = found.ranges_of("s1")
     assert [(low, high) for _, _, low, high in after.common("s9", pieces)] == [({"a": 0}, {"a": 2})]
 
 

@@ -10,7 +10,7 @@ from bson.objectid import ObjectId
 from psdb_router.servers.selection import (
     Preference,
     allowed,
-    may_send_again,
+    may_retry,
     parse_preference,
     preference_of,
 )
@@ -229,4 +229,4 @@ def test_parsing_a_preference() -> None:
     ],
 )
 def test_what_may_be_sent_again(body: dict[str, Any], again: bool) -> None:
-    assert may_send_again(body) is again
+    assert may_retry(body) is again

@@ -8,10 +8,10 @@ from psdb_router.servers.messages import without_times
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 
-_OF = Field("member", "string", required=True)
+_MEMBER = Field("member", "string", required=True)
 
 
-async def pass_on(request: Request[Router]) -> Reply:
+async def run_on_member(request: Request[Router]) -> Reply:
     """Run a command of a backup on the config server or the shard that `member` names."""
     name = request.args["member"]
     router = request.node
@@ -23,19 +23,25 @@ async def pass_on(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command("_psdbBackupBegin", pass_on, (_OF,), admin_only=True, help="Internal: begin a backup."),
+    Command(
+        "_psdbBackupBegin",
+        run_on_member,
+        (_MEMBER,),
+        admin_only=True,
+        help="Internal: begin a backup.",
+    ),
     Command(
         "_psdbBackupEnd",
-        pass_on,
-        (_OF,),
+        run_on_member,
+        (_MEMBER,),
         target="int",
         admin_only=True,
         help="Internal: end a backup.",
     ),
     Command(
         "_psdbBackupRead",
-        pass_on,
-        (_OF, Field("file", "count", required=True), Field("offset", "count", required=True)),
+        run_on_member,
+        (_MEMBER, Field("file", "count", required=True), Field("offset", "count", required=True)),
         target="int",
         admin_only=True,
         help="Internal: a piece of a backup.",

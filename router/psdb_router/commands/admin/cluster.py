@@ -34,18 +34,22 @@ from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 async def list_databases(request: Request[Router]) -> Reply:
     """List the databases of all shards and of the config server."""
     router = request.node
-    chosen = compile_plain(request.args.get("filter", {}), CompileContext())
+    matcher = compile_plain(request.args.get("filter", {}), CompileContext())
     env = make_env(DatetimeMS(router.world.clock.now_ms()))
     rows: dict[str, Document] = {}
     command: Document = {"listDatabases": 1}
-    parts = dict(await router.routing.broadcast("admin", command))
+    by_shard = dict(await router.routing.broadcast("admin", command))
     preferred: Document = {**command, "$readPreference": {"mode": "primaryPreferred"}}
-    parts["config"] = await router.routing.config.command("admin", preferred)
+    by_shard["config"] = await router.routing.config.command("admin", preferred)
     for shard in list(router.routing.engines):
         listed = await (await router.routing.shard(shard)).command("admin", command)
-        ours = [row for row in listed["databases"] if router.routing.away.get(row["name"]) == shard]
-        parts[shard] = {"databases": ours}
-    for shard, reply in parts.items():
+        databases = [
+            row
+            for row in listed["databases"]
+            if router.routing.foreign_databases.get(row["name"]) == shard
+        ]
+        by_shard[shard] = {"databases": databases}
+    for shard, reply in by_shard.items():
         for row in reply["databases"]:
             if row["name"] in ("admin", "config") and shard != "config":
                 continue
@@ -63,7 +67,7 @@ async def list_databases(request: Request[Router]) -> Reply:
     found = [
         row
         for name, row in sorted(rows.items())
-        if chosen.matches(row, env) and may_see(request, name)
+        if matcher.matches(row, env) and may_see(request, name)
     ]
     if request.args.get("nameOnly"):
         return {"databases": found}
@@ -132,20 +136,20 @@ async def _operations(router: Router, options: Document) -> list[Document]:
     rows = operation_rows(router, options, forwarded=local)
     if local:
         return rows
-    passed = {name: value for name, value in options.items() if name != "targetAllNodes"}
+    shard_options = {name: value for name, value in options.items() if name != "targetAllNodes"}
     command: Document = {
         "aggregate": 1,
-        "pipeline": [{"$currentOp": passed}],
+        "pipeline": [{"$currentOp": shard_options}],
         "cursor": {"batchSize": 100_000},
     }
     for name, reply in await router.routing.broadcast("admin", command):
         for row in reply["cursor"]["firstBatch"]:
-            shown: Document = {"shard": name, **row}
+            labeled: Document = {"shard": name, **row}
             if "opid" in row:
-                shown["opid"] = f"{name}:{row['opid']}"
+                labeled["opid"] = f"{name}:{row['opid']}"
             if "client" in row:
-                shown["client_s"] = shown.pop("client")
-            rows.append(shown)
+                labeled["client_s"] = labeled.pop("client")
+            rows.append(labeled)
     if any(row.get("shard") == "config" for row in rows):  # they are a shard too
         return rows
     return rows + await _coordinators(router)
@@ -154,7 +158,7 @@ async def _operations(router: Router, options: Document) -> list[Document]:
 async def _coordinators(router: Router) -> list[Document]:
     """Return the changes of the catalog under way: the config servers drive them."""
     config = router.routing.config
-    if config.is_away():
+    if config.lacks_primary():
         return []
     pipeline = [{"$currentOp": {}}, {"$match": {"currentPhase": {"$exists": True}}}]
     reply = await config.command("admin", {"aggregate": 1, "pipeline": pipeline, "cursor": {}})

@@ -17,7 +17,7 @@ from psdb_router.commands.admin.sharding import on_config
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import READS, WRITES
 from psdb_router.server import Router
-from psdb_router.servers.messages import ARRAYS
+from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_server.dispatch.command import Command, Reply, Request
 
 
@@ -40,11 +40,11 @@ async def analyze(request: Request[Router]) -> Reply:
         with suppress(MongoError):  # its shard has refused it too
             (reads if row["cmdName"] in READS else writes).add(row["cmdName"], row["cmd"])
         await request.op.checkpoint(1)
-    more = ("ShardKeyUpdates", "SingleWritesWithoutShardKey", "MultiWritesWithoutShardKey")
+    extra_kinds = ("ShardKeyUpdates", "SingleWritesWithoutShardKey", "MultiWritesWithoutShardKey")
     return {
         **reply,
-        "readDistribution": reads.shown("Reads", READS, ()),
-        "writeDistribution": writes.shown("Writes", WRITES, more),
+        "readDistribution": reads.report("Reads", READS, ()),
+        "writeDistribution": writes.report("Writes", WRITES, extra_kinds),
     }
 
 
@@ -60,7 +60,9 @@ class Distribution:
 
     def add(self, name: str, command: Document) -> None:
         """Count a command."""
-        statement = _first(command.get(ARRAYS[name])) if name in ARRAYS else command
+        statement = (
+            _first(command.get(STATEMENT_FIELDS[name])) if name in STATEMENT_FIELDS else command
+        )
         if name == "aggregate":
             spec = _first(command.get("pipeline")).get("$match")
         else:
@@ -87,17 +89,21 @@ class Distribution:
             for name in self._pattern.names
         )
 
-    def shown(self, what: str, commands: tuple[str, ...], more: tuple[str, ...]) -> Document:
+    def report(
+        self, suffix: str, commands: tuple[str, ...], extra_kinds: tuple[str, ...]
+    ) -> Document:
         """Return the counts as the reply has them."""
         sizes = {name: Int64(self._counts[name]) for name in commands}
         total = sum(sizes.values())
-        shown: Document = {"sampleSize": {"total": Int64(total), **sizes}}
+        report: Document = {"sampleSize": {"total": Int64(total), **sizes}}
         if total:
             for kind in ("SingleShard", "MultiShard", "ScatterGather"):
-                shown[f"percentageOf{kind}{what}"] = 100 * self._counts[kind] / total
-            shown[f"num{what}ByRange"] = [Int64(count) for count in self._by_range]
-            shown |= {f"percentageOf{kind}": 100 * self._counts[kind] / total for kind in more}
-        return shown
+                report[f"percentageOf{kind}{suffix}"] = 100 * self._counts[kind] / total
+            report[f"num{suffix}ByRange"] = [Int64(count) for count in self._by_range]
+            report |= {
+                f"percentageOf{kind}": 100 * self._counts[kind] / total for kind in extra_kinds
+            }
+        return report
 
 
 def _first(rows: Any) -> Document:

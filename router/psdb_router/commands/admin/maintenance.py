@@ -22,11 +22,11 @@ async def fsync(request: Request[Router]) -> Reply:
     if request.args.get("lock"):
         return await _lock(request)
     replies = dict(await router.routing.broadcast("admin", {"fsync": 1}))
-    told = {shard: {"numFiles": reply["numFiles"], "ok": 1.0} for shard, reply in replies.items()}
-    return {"numFiles": 1, "all": {"raw": told}}
+    raw = {shard: {"numFiles": reply["numFiles"], "ok": 1.0} for shard, reply in replies.items()}
+    return {"numFiles": 1, "all": {"raw": raw}}
 
 
-async def _everybody(request: Request[Router]) -> list[tuple[str, Shard]]:
+async def _all_servers(request: Request[Router]) -> list[tuple[str, Shard]]:
     routing = request.node.routing
     return list(({CONFIG: routing.config} | dict(await routing.shards())).items())
 
@@ -41,7 +41,7 @@ async def _lock(request: Request[Router]) -> Reply:
     locked: list[Shard] = []
     count = 0
     try:
-        for _name, channel in await _everybody(request):
+        for _name, channel in await _all_servers(request):
             reply = await channel.command("admin", command)
             locked.append(channel)
             count = max(count, reply["lockCount"])
@@ -56,7 +56,7 @@ async def fsync_unlock(request: Request[Router]) -> Reply:
     """Take back one lock of every shard and of the config server."""
     count = 0
     failure: MongoError | None = None
-    for _name, channel in await _everybody(request):
+    for _name, channel in await _all_servers(request):
         try:
             reply = await channel.command("admin", {"fsyncUnlock": 1})
             count = max(count, reply["lockCount"])
@@ -107,7 +107,9 @@ async def append_oplog_note(request: Request[Router]) -> Reply:
     replies = await router.routing.broadcast(
         "admin", {"appendOplogNote": 1, **given, "$clusterTime": {"clusterTime": router.clock.now}}
     )
-    failed = {key: one[key] for _, one in replies for key in ("writeConcernError",) if key in one}
+    failed = {
+        key: reply[key] for _, reply in replies for key in ("writeConcernError",) if key in reply
+    }
     return {"raw": {shard: {"ok": 1.0} for shard, _ in replies}, **failed}
 
 

@@ -39,13 +39,13 @@ def command_of(request: Request[Router]) -> Document:
     return {name: value for name, value in body.items() if name not in GENERIC_FIELDS}
 
 
-async def ask_config(request: Request[Router]) -> Reply:
+async def run_on_config(request: Request[Router]) -> Reply:
     """Have the config server answer."""
     config = request.node.routing.config
     return without_times(await config.command("admin", command_of(request)))
 
 
-async def tell_all(request: Request[Router]) -> Reply:
+async def run_everywhere(request: Request[Router]) -> Reply:
     """Run a command on the config server, then on every shard; return the former's answer."""
     router, command = request.node, command_of(request)
     reply = await router.routing.config.command("admin", command)
@@ -54,7 +54,7 @@ async def tell_all(request: Request[Router]) -> Reply:
     return without_times(reply)
 
 
-async def tell_newcomer(router: Router, channel: Shard) -> None:
+async def copy_settings_to(router: Router, channel: Shard) -> None:
     """Tell a shard that joins what the cluster is set to."""
     config = router.routing.config
     concerns = await config.command("admin", {"getDefaultRWConcern": 1})
@@ -99,18 +99,18 @@ async def validate_db_metadata(request: Request[Router]) -> Reply:
 async def kill_all_sessions(request: Request[Router]) -> Reply:
     """Kill users' sessions here and on the shards."""
     await kill_all_here(request)
-    await _pass_on(request)
+    await _run_on_shards(request)
     return {}
 
 
 async def kill_all_sessions_by_pattern(request: Request[Router]) -> Reply:
     """Kill the sessions that patterns match, here and on the shards."""
     await kill_matching_here(request)
-    await _pass_on(request)
+    await _run_on_shards(request)
     return {}
 
 
-async def _pass_on(request: Request[Router]) -> None:
+async def _run_on_shards(request: Request[Router]) -> None:
     failure: MongoError | None = None
     for _name, channel in await request.node.routing.shards():
         try:
@@ -124,7 +124,7 @@ async def _pass_on(request: Request[Router]) -> None:
 COMMANDS = (
     Command(
         "getClusterParameter",
-        ask_config,
+        run_on_config,
         OMIT_IN_FTDC,
         strict=False,
         admin_only=True,
@@ -132,7 +132,7 @@ COMMANDS = (
     ),
     Command(
         "getDefaultRWConcern",
-        ask_config,
+        run_on_config,
         IN_MEMORY,
         admin_only=True,
         help="Return the concerns of commands that name none.",
@@ -146,14 +146,14 @@ COMMANDS = (
     ),
     Command(
         "removeQuerySettings",
-        tell_all,
+        run_everywhere,
         admin_only=True,
         write_concern=True,
         help="Forget what was set for the queries of a shape.",
     ),
     Command(
         "setClusterParameter",
-        tell_all,
+        run_everywhere,
         target="object",
         strict=False,
         admin_only=True,
@@ -161,7 +161,7 @@ COMMANDS = (
     ),
     Command(
         "setDefaultRWConcern",
-        tell_all,
+        run_everywhere,
         DEFAULT_CONCERNS,
         admin_only=True,
         write_concern=True,
@@ -169,7 +169,7 @@ COMMANDS = (
     ),
     Command(
         "setFeatureCompatibilityVersion",
-        tell_all,
+        run_everywhere,
         VERSION,
         target="text",
         admin_only=True,
@@ -178,7 +178,7 @@ COMMANDS = (
     ),
     Command(
         "setQuerySettings",
-        tell_all,
+        run_everywhere,
         (Field("settings", "object", required=True),),
         admin_only=True,
         write_concern=True,
@@ -186,7 +186,7 @@ COMMANDS = (
     ),
     Command(
         "setUserWriteBlockMode",
-        tell_all,
+        run_everywhere,
         WRITE_BLOCK,
         admin_only=True,
         write_concern=True,

@@ -26,7 +26,7 @@ async def on_config(request: Request[Router]) -> Document:
     """Have the config server carry a command out, then forget what it may have changed."""
     router = request.node
     passthrough = Passthrough.of(request)
-    command = passthrough.own_fields() | passthrough.internal("writeConcern")
+    command = passthrough.command_fields() | passthrough.for_internal("writeConcern")
     config = config_address(router)
     if f".{BUCKETS}" in str(request.target):
         command = await _without_buckets(router, command)
@@ -42,9 +42,9 @@ async def on_config(request: Request[Router]) -> Document:
             router.routing.forget(target)
     await router.routing.refresh_shards()
     if request.command.name == "addShard" and reply["shardAdded"] not in router.routing.engines:
-        from psdb_router.commands.admin.settings import tell_newcomer
+        from psdb_router.commands.admin.settings import copy_settings_to
 
-        await tell_newcomer(router, await router.routing.shard(reply["shardAdded"]))
+        await copy_settings_to(router, await router.routing.shard(reply["shardAdded"]))
     return without_times(reply)
 
 
@@ -52,19 +52,21 @@ async def _without_buckets(router: Router, command: Document) -> Document:
     """Return a command on the chunks of MongoDB's buckets as one on those of the measurements."""
     verb = next(iter(command))
     ns = command[verb].replace(f".{BUCKETS}", ".", 1)
-    found = await router.routing.find(*split_namespace(ns))
-    if not isinstance(found, ChunkMap) or "timeseriesFields" not in found.row:
+    placement = await router.routing.find(*split_namespace(ns))
+    if not isinstance(placement, ChunkMap) or "timeseriesFields" not in placement.row:
         return command
 
     def field(path: str) -> str:
         if path.partition(".")[0] == "meta":
-            return f"{found.row['timeseriesFields'].get('metaField')}{path.removeprefix('meta')}"
+            return (
+                f"{placement.row['timeseriesFields'].get('metaField')}{path.removeprefix('meta')}"
+            )
         return path.removeprefix("control.min.")
 
     def bound(value: Any) -> Any:
         if type(value) is list:
-            return [bound(one) for one in value]
-        return {field(path): one for path, one in value.items()} if type(value) is dict else value
+            return [bound(item) for item in value]
+        return {field(path): item for path, item in value.items()} if type(value) is dict else value
 
     named = [name for name in ("bounds", "find", "max", "middle", "min") if name in command]
     return {**command, verb: ns, **{name: bound(command[name]) for name in named}}
@@ -96,24 +98,24 @@ async def shard_map(request: Request[Router]) -> Reply:
     hosts = {"config": config} | {name: router.routing.host_of(name) for name, _ in shards}
     by_host: dict[str, str] = {}
     for name, host in hosts.items():
-        for one in host.rpartition("/")[2].split(","):
-            by_host[one] = name
+        for item in host.rpartition("/")[2].split(","):
+            by_host[item] = name
     return {"map": hosts, "hosts": by_host, "connStrings": {h: n for n, h in hosts.items()}}
 
 
 async def shard_version(request: Request[Router]) -> Reply:
     """`getShardVersion`: the version of a collection as this router knows it."""
     db, name = split_namespace(str(request.target))
-    found = await request.node.routing.find(db, name)
-    if not isinstance(found, ChunkMap):
+    placement = await request.node.routing.find(db, name)
+    if not isinstance(placement, ChunkMap):
         raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Collection {request.target} is not sharded.")
     reply: Document = {
-        "version": found.version,
-        "versionEpoch": found.row["lastmodEpoch"],
-        "versionTimestamp": found.row["timestamp"],
+        "version": placement.version,
+        "versionEpoch": placement.row["lastmodEpoch"],
+        "versionTimestamp": placement.row["timestamp"],
     }
     if request.args.get("fullMetadata"):
-        reply["chunks"] = [[chunk["min"], chunk["max"]] for chunk in found.chunks]
+        reply["chunks"] = [[chunk["min"], chunk["max"]] for chunk in placement.chunks]
     return reply
 
 
@@ -166,14 +168,14 @@ async def _index_differences(router: Router, request: Request[Router]) -> list[D
         if request.db != "admin" and not _is_about(ns, request):
             continue
         db, name = split_namespace(ns)
-        found = await router.routing.find(db, name)
-        if isinstance(found, ChunkMap):
+        placement = await router.routing.find(db, name)
+        if isinstance(placement, ChunkMap):
             rows += differences(
-                found.ns,
-                found.row["uuid"],
+                placement.ns,
+                placement.row["uuid"],
                 {
                     shard: await list_indexes(await router.routing.shard(shard), db, name)
-                    for shard in found.owners
+                    for shard in placement.owners
                 },
             )
     return rows

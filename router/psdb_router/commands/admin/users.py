@@ -13,9 +13,9 @@ from psdb_server.dispatch.command import Command, Reply, Request
 async def on_config(request: Request[Router]) -> Reply:
     """Have the config server run a command about users or roles."""
     router = request.node
-    own = {name: value for name, value in request.body.items() if name not in GENERIC_FIELDS}
+    command = {name: value for name, value in request.body.items() if name not in GENERIC_FIELDS}
     try:
-        return without_times(await router.routing.config.command(request.db, own))
+        return without_times(await router.routing.config.command(request.db, command))
     finally:
         router.accounts.changed()
 

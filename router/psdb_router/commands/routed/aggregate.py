@@ -10,7 +10,7 @@ from typing import Any, Final
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.touched import foreign_names
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import RoutingTable, Target, at_home
+from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
 
@@ -27,7 +27,7 @@ async def aggregate(request: Request[Router]) -> Any:
         return await open_stream(request)
     first = next(iter(pipeline[0]), "") if type(pipeline[0]) is dict else ""
     # None of these stages is in the Stable API: the shard's refusal will do for a strict client.
-    local = first in _OF_THE_CLUSTER or (first in _SHARD_LOCAL and db in ("admin", "config"))
+    local = first in _CLUSTER_STAGES or (first in _SERVER_STAGES and db in ("admin", "config"))
     if local and not body.get("apiStrict"):
         from psdb_router.commands.admin.cluster import aggregate_on_shards
 
@@ -39,26 +39,32 @@ async def aggregate(request: Request[Router]) -> Any:
             await router.routing.primary_target(target, create=True)
 
     name = body["aggregate"]
-    found = await router.routing.find(db, name if type(name) is str else "")
-    if isinstance(found, Target) and await _needs_router(router.routing, db, pipeline, found):
+    placement = await router.routing.find(db, name if type(name) is str else "")
+    if isinstance(placement, Target) and await _needs_router(
+        router.routing, db, pipeline, placement
+    ):
         from psdb_router.commands.routed import split_pipelines
 
-        return await split_pipelines.aggregate(request, found)
+        return await split_pipelines.aggregate(request, placement)
     return NotImplemented
 
 
-async def _needs_router(routing: RoutingTable, db: str, pipeline: Any, home: Target) -> bool:
+async def _needs_router(routing: RoutingTable, db: str, pipeline: Any, source: Target) -> bool:
     """Tell whether a pipeline over an unsharded collection touches what is not on its shard."""
     names = foreign_names(pipeline, db)
     if not names:
         return False
     for other_db, name in names:
-        if f"{other_db}.{name}" in routing.spread_views:
+        if f"{other_db}.{name}" in routing.sharded_views:
             return True
         target = await routing.find(other_db, name)
-        if home.moved or not at_home(target) or (target.exists and target.shard != home.shard):
+        if (
+            source.moved
+            or not on_primary_shard(target)
+            or (target.exists and target.shard != source.shard)
+        ):
             return True
-        if home.is_foreign and other_db != db:  # a lease is for one database
+        if source.is_foreign and other_db != db:  # a lease is for one database
             return True
     return False
 
@@ -67,31 +73,31 @@ async def map_reduce(request: Request[Router]) -> Any:
     """Send it to its shard, or run it here when input or output are not there as a whole."""
     router, body, db = request.node, request.body, request.db
     name, out = body["mapReduce"], body.get("out")
-    found = await router.routing.find(db, name if type(name) is str else "", create=True)
+    placement = await router.routing.find(db, name if type(name) is str else "", create=True)
     target = out.get("db", db) if type(out) is dict else db
     into = next(iter(out.values()), None) if type(out) is dict else out
-    spread = isinstance(found, ChunkMap)
+    on_router = isinstance(placement, ChunkMap)
     named = type(target) is str and target not in ("admin", "config", "local")
-    if not isinstance(found, ChunkMap) and named:
-        there = await router.routing.find(target, into if type(into) is str else "", create=True)
-        spread = not at_home(there) or there.channel is not found.channel
-    if not spread:
+    if not isinstance(placement, ChunkMap) and named:
+        output = await router.routing.find(target, into if type(into) is str else "", create=True)
+        on_router = not on_primary_shard(output) or output.channel is not placement.channel
+    if not on_router:
         return NotImplemented
     from psdb_router.commands.routed import map_reduce as gathered
 
-    return await gathered.map_reduce(request, found)
+    return await gathered.map_reduce(request, placement)
 
 
-async def aggregate_sharded(request: Request[Router], found: ChunkMap) -> Any:
+async def aggregate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run a pipeline over a sharded collection."""
     if type(request.body.get("pipeline")) is not list:  # which a shard refuses
-        return await request.node.forwarder.forward_to(request, found.owners[0], found)
+        return await request.node.forwarder.forward_to(request, chunk_map.owners[0], chunk_map)
     from psdb_router.commands.routed import split_pipelines
 
-    return await split_pipelines.aggregate(request, found)
+    return await split_pipelines.aggregate(request, chunk_map)
 
 
-_OF_THE_CLUSTER: Final = frozenset({"$listClusterCatalog", "$querySettings"})
-_SHARD_LOCAL: Final = frozenset(
+_CLUSTER_STAGES: Final = frozenset({"$listClusterCatalog", "$querySettings"})
+_SERVER_STAGES: Final = frozenset(
     {"$currentOp", "$listLocalSessions", "$listSampledQueries", "$shardedDataDistribution"}
 )

@@ -15,7 +15,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, Target
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.writes.sharded_writes import WriteRun
+from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import RawReply, Request
@@ -28,41 +28,43 @@ async def bulk_write(request: Request[Router]) -> Any:
     """Run a bulkWrite: as it came on one shard, else operation by operation."""
     router, message = request.node, request.message
     body = dict(request.body)
-    _take_in(body, message, "nsInfo")
+    _decode_sequence(body, message, "nsInfo")
     rows = body.get("nsInfo")
     if request.db != "admin" or type(rows) is not list:
-        return await _as_it_is(request, [])
-    spaces: list[tuple[str, str]] = []
-    found: list[ChunkMap | Target] = []
+        return await _forward_whole(request, [])
+    namespaces: list[tuple[str, str]] = []
+    placements: list[ChunkMap | Target] = []
     for row in rows:
         ns = row.get("ns") if type(row) is dict else None
         if type(ns) is str:
-            space = split_namespace(ns)
-            spaces.append(space)
-            found.append(await router.routing.find(*space, create=True))
-    targets = [one for one in found if isinstance(one, Target) and not one.is_foreign]
-    if len(targets) == len(found) and len({one.shard for one in targets}) <= 1:
+            namespace = split_namespace(ns)
+            namespaces.append(namespace)
+            placements.append(await router.routing.find(*namespace, create=True))
+    targets = [
+        target for target in placements if isinstance(target, Target) and not target.is_foreign
+    ]
+    if len(targets) == len(placements) and len({target.shard for target in targets}) <= 1:
         sources = [
-            {"ns": f"{space[0]}.{space[1]}", **one.routed.document}
-            for space, one in zip(spaces, targets, strict=True)
-            if one.routed is not None
+            {"ns": f"{namespace[0]}.{namespace[1]}", **target.routed.document}
+            for namespace, target in zip(namespaces, targets, strict=True)
+            if target.routed is not None
         ]
-        reply = await _as_it_is(request, targets, sources)
+        reply = await _forward_whole(request, targets, sources)
         if reply is None or not _has_stale_rows(reply):
             return reply
-        for space in spaces:
-            router.routing.forget(space[0])
+        for namespace in namespaces:
+            router.routing.forget(namespace[0])
         # Only statements of a session may go out again: those that are done are known as such.
         code = Code.STALE_CONFIG if "txnNumber" in body else Code.QUERY_PLAN_KILLED
         raise MongoError(code, "a collection of the bulkWrite was sharded or moved meanwhile")
-    _take_in(body, message, "ops")
+    _decode_sequence(body, message, "ops")
     operations = body.get("ops")
-    if type(operations) is not list or len(spaces) != len(rows) or not operations:
-        return await _as_it_is(request, targets)
-    return await _by_operation(replace(request, body=body), spaces)
+    if type(operations) is not list or len(namespaces) != len(rows) or not operations:
+        return await _forward_whole(request, targets)
+    return await _by_operation(replace(request, body=body), namespaces)
 
 
-def _take_in(body: Document, message: Message, name: str) -> None:
+def _decode_sequence(body: Document, message: Message, name: str) -> None:
     """Decode a document sequence into the body."""
     for other, documents in message.sequences:
         if other == name:
@@ -76,7 +78,7 @@ def _has_stale_rows(reply: bytes) -> bool:
     return any(row.get("code") in STALE_CODES for row in cursor.get("firstBatch", ()))
 
 
-async def _as_it_is(
+async def _forward_whole(
     request: Request[Router], targets: list[Target], sources: list[Any] | None = None
 ) -> bytes | None:
     router = request.node
@@ -89,11 +91,11 @@ async def _as_it_is(
 _KINDS: Final = ("insert", "update", "delete")
 
 
-async def _by_operation(request: Request[Router], spaces: list[tuple[str, str]]) -> RawReply:
+async def _by_operation(request: Request[Router], namespaces: list[tuple[str, str]]) -> RawReply:
     """Run runs of operations of one kind on one collection, and make the rows of results."""
     router, body = request.node, request.body
     passthrough = Passthrough.of(request)
-    options = passthrough.own_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
+    options = passthrough.command_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
     ordered = bool(body.get("ordered", True))
     rows: list[Document] = []
     counts = dict.fromkeys(
@@ -102,20 +104,20 @@ async def _by_operation(request: Request[Router], spaces: list[tuple[str, str]])
     operations = body["ops"]
     at = 0
     while at < len(operations):
-        kind, space, end = _run_of(operations, at, len(spaces))
+        kind, namespace, end = _run_of(operations, at, len(namespaces))
         writes = [_write(kind, number, operations[number]) for number in range(at, end)]
-        run = WriteRun(router.writer, passthrough, *spaces[space], options)
-        run.size = len(operations)
-        result = await run.all(writes)
-        made = _rows(kind, writes, result, counts)
-        rows += [row for row in made if not body.get("errorsOnly") or row["ok"] == 0.0]
+        batch = WriteBatch(router.writer, passthrough, *namespaces[namespace], options)
+        batch.size = len(operations)
+        result = await batch.all(writes)
+        results = _rows(kind, writes, result, counts)
+        rows += [row for row in results if not body.get("errorsOnly") or row["ok"] == 0.0]
         if ordered and result.errors:
             break
         at = end
     return await _reply(request, rows, counts)
 
 
-def _run_of(operations: list[Any], at: int, spaces: int) -> tuple[str, int, int]:
+def _run_of(operations: list[Any], at: int, namespaces: int) -> tuple[str, int, int]:
     """Return kind and namespace of an operation, and where those like it end.
 
     Inserts go together; an update or delete by itself, as its row tells its own counts.
@@ -124,20 +126,20 @@ def _run_of(operations: list[Any], at: int, spaces: int) -> tuple[str, int, int]
     kind = next(iter(first), "") if type(first) is dict else ""
     if kind not in _KINDS:
         raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
-    space = first[kind]
-    if type(space) not in (int, Int64) or not 0 <= space < spaces:
+    namespace = first[kind]
+    if type(namespace) not in (int, Int64) or not 0 <= namespace < namespaces:
         raise MongoError(
             Code.BAD_VALUE,
-            f"BulkWrite ops entry has an invalid nsInfo index {space}. Expected a value between "
-            f"0 and {spaces - 1}.",
+            f"BulkWrite ops entry has an invalid nsInfo index {namespace}. Expected a value between "
+            f"0 and {namespaces - 1}.",
         )
     end = at + 1
     while kind == "insert" and end < len(operations) and end - at < 1000:
         other = operations[end]
-        if type(other) is not dict or next(iter(other), "") != kind or other[kind] != space:
+        if type(other) is not dict or next(iter(other), "") != kind or other[kind] != namespace:
             break
         end += 1
-    return kind, int(space), end
+    return kind, int(namespace), end
 
 
 def _write(kind: str, index: int, operation: Document) -> Write:
@@ -179,27 +181,27 @@ def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]
     errors = dict(result.errors)
     upserted = {row["index"]: row["_id"] for row in result.upserted}
     rows: list[Document] = []
-    for one in writes:
-        error = errors.get(one.index)
+    for write in writes:
+        error = errors.get(write.index)
         if error is not None:
             document = error_document(error)
             del document["codeName"], document["ok"]
             counts["nErrors"] += 1
-            rows.append({"ok": 0.0, "idx": one.index, "n": 0, **document})
+            rows.append({"ok": 0.0, "idx": write.index, "n": 0, **document})
         elif kind == "insert":
-            if one.index in result.done:
-                rows.append({"ok": 1.0, "idx": one.index, "n": 1})
+            if write.index in result.done:
+                rows.append({"ok": 1.0, "idx": write.index, "n": 1})
         elif kind == "delete":
-            rows.append({"ok": 1.0, "idx": one.index, "n": result.deleted})
+            rows.append({"ok": 1.0, "idx": write.index, "n": result.deleted})
         else:
             row: Document = {
                 "ok": 1.0,
-                "idx": one.index,
+                "idx": write.index,
                 "n": result.matched,
                 "nModified": result.modified,
             }
-            if one.index in upserted:
-                row |= {"n": 1, "upserted": {"_id": upserted[one.index]}}
+            if write.index in upserted:
+                row |= {"n": 1, "upserted": {"_id": upserted[write.index]}}
             rows.append(row)
     counts["nInserted"] += result.inserted
     counts["nMatched"] += result.matched
@@ -215,11 +217,11 @@ async def _reply(
     ns = "admin.$cmd.bulkWrite"
     raws = [bson_codec.encode(row) for row in rows]
 
-    async def once() -> Any:
+    async def attempt() -> Any:
         if raws:
             yield raws
 
-    source = BatchSource(once())
+    source = BatchSource(attempt())
     size = batch_size_of(request.body.get("cursor", {}), max(1, len(raws)))
     lsid = request.op.lsid
     cursor = Cursor(0, ns, source, lsid)

@@ -16,7 +16,12 @@ from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
-from psdb_router.catalog.routing_table import CONFIG_DATABASES, STALE_CODES, Target, at_home
+from psdb_router.catalog.routing_table import (
+    CONFIG_DATABASES,
+    STALE_CODES,
+    Target,
+    on_primary_shard,
+)
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
@@ -26,9 +31,9 @@ from psdb_server.dispatch.command import Request
 from psdb_wire.frames import BODY_AT
 
 
-async def each(
+async def run_on_shards(
     request: Request[Router],
-    found: ChunkMap,
+    chunk_map: ChunkMap,
     command: Document | None = None,
     shards: list[str] | None = None,
     *,
@@ -47,14 +52,14 @@ async def each(
 
     """
     router, passthrough = request.node, Passthrough.of(request)
-    names = found.owners if shards is None else shards
-    own = passthrough.own_fields() if command is None else command
-    generic = passthrough.writing() if request.command.write_concern else passthrough.reading()
+    names = chunk_map.owners if shards is None else shards
+    fields = passthrough.command_fields() if command is None else command
+    generic = passthrough.for_write() if request.command.write_concern else passthrough.for_read()
     channels = [await router.routing.shard(name) for name in names]
     replies = await asyncio.gather(
         *(
             passthrough.run(
-                channel, request.db, own | generic, found.routed(name) if versioned else None
+                channel, request.db, fields | generic, chunk_map.routed(name) if versioned else None
             )
             for name, channel in zip(names, channels, strict=True)
         ),
@@ -76,104 +81,108 @@ async def each(
     }
 
 
-async def _with_primary(request: Request[Router], found: ChunkMap) -> list[str]:
+async def _with_primary(request: Request[Router], chunk_map: ChunkMap) -> list[str]:
     """Return the owners and the primary shard, which has every collection of its database."""
     primary = await request.node.routing.primary(request.db)
-    return sorted({*found.owners, *([primary] if primary is not None else [])})
+    return sorted({*chunk_map.owners, *([primary] if primary is not None else [])})
 
 
 async def on_all(
     request: Request[Router],
-    found: ChunkMap,
+    chunk_map: ChunkMap,
     command: Document | None = None,
     done: list[str] | None = None,
 ) -> Document:
     """Run a command everywhere; answer with the first shard's reply and all under `raw`."""
     routing = request.node.routing
-    parts = await each(request, found, command, await _with_primary(request, found), done=done)
+    parts = await run_on_shards(
+        request, chunk_map, command, await _with_primary(request, chunk_map), done=done
+    )
     raw = {routing.host_of(name): part for name, part in parts.items()}
     return {**next(iter(parts.values())), "raw": raw}
 
 
-async def refuse(request: Request[Router], found: ChunkMap) -> Any:
+async def refuse(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Raise 20 for a command that sharded collections do not take."""
     raise MongoError(
         Code.ILLEGAL_OPERATION,
-        f"can't do command: {request.command.name} on sharded collection: {found.ns}",
+        f"can't do command: {request.command.name} on sharded collection: {chunk_map.ns}",
     )
 
 
-async def on_one(request: Request[Router], found: ChunkMap) -> Any:
+async def on_one(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Ask one shard, as all have the same."""
     return await request.node.forwarder.forward_to(
-        request, found.owners[0], found, opens_cursor=True
+        request, chunk_map.owners[0], chunk_map, opens_cursor=True
     )
 
 
-async def create_indexes(request: Request[Router], found: ChunkMap) -> Any:
+async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Create indexes on all shards, or on none; a unique one must begin with the shard key."""
     for spec in request.body.get("indexes", ()):
         if type(spec) is dict and spec.get("unique") and type(spec.get("key")) is dict:
-            prefix = list(spec["key"])[: len(found.pattern.names)]
-            if prefix != list(found.pattern.names) and not found.row.get("unsplittable"):
+            prefix = list(spec["key"])[: len(chunk_map.pattern.names)]
+            if prefix != list(chunk_map.pattern.names) and not chunk_map.row.get("unsplittable"):
                 raise MongoError(
                     Code.CANNOT_CREATE_INDEX,
                     f"cannot create unique index over {text_of(spec['key'])} with shard key "
-                    f"pattern {text_of(found.pattern.spec)}",
+                    f"pattern {text_of(chunk_map.pattern.spec)}",
                 )
     done: list[str] = []
     try:
-        return await on_all(request, found, done=done)
+        return await on_all(request, chunk_map, done=done)
     except MongoError as error:
         if done and error.code not in STALE_CODES:  # else all of it is sent again
-            await _rollback(request, found, done)
+            await _rollback(request, chunk_map, done)
         raise
 
 
-async def _listed(request: Request[Router], found: ChunkMap) -> list[Document]:
+async def _listed(request: Request[Router], chunk_map: ChunkMap) -> list[Document]:
     """Return the specifications of a sharded collection's indexes."""
-    channel = await request.node.routing.shard(found.owners[0])
+    channel = await request.node.routing.shard(chunk_map.owners[0])
     reply = await Passthrough.of(request).run(
-        channel, request.db, {"listIndexes": found.ns.partition(".")[2]}
+        channel, request.db, {"listIndexes": chunk_map.ns.partition(".")[2]}
     )
     specs: list[Document] = reply["cursor"]["firstBatch"]
     return specs
 
 
-async def _rollback(request: Request[Router], found: ChunkMap, shards: list[str]) -> None:
+async def _rollback(request: Request[Router], chunk_map: ChunkMap, shards: list[str]) -> None:
     """Drop the indexes that some shards have made and another one has refused."""
     router, passthrough = request.node, Passthrough.of(request)
     names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])  # some shard took them
     command: Document = {
-        "_shardsvrTakeBackIndexes": found.ns.partition(".")[2],
+        "_shardsvrTakeBackIndexes": chunk_map.ns.partition(".")[2],
         "indexes": list(names),
     }
     for shard in shards:
         # One that is not to be reached keeps them: the error is told anyway.
         with contextlib.suppress(MongoError):
             channel = await router.routing.shard(shard)
-            await passthrough.run(channel, request.db, command, found.routed(shard))
+            await passthrough.run(channel, request.db, command, chunk_map.routed(shard))
 
 
-async def drop_indexes(request: Request[Router], found: ChunkMap) -> Any:
+async def drop_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop indexes on all shards, but the last one that serves the shard key."""
-    if found.row.get("unsplittable"):
-        return await on_all(request, found)
-    specs = await _listed(request, found)
+    if chunk_map.row.get("unsplittable"):
+        return await on_all(request, chunk_map)
+    specs = await _listed(request, chunk_map)
     target = request.body.get("index")
     command: Document | None = None
     if target == "*":
-        gone = [s["name"] for s in specs if s["name"] != "_id_" and not _serves(found.pattern, s)]
-        command = {request.command.name: request.target, "index": gone}
+        names = [
+            s["name"] for s in specs if s["name"] != "_id_" and not _serves(chunk_map.pattern, s)
+        ]
+        command = {request.command.name: request.target, "index": names}
     else:
         wanted = target if type(target) is list else [target]
-        left = [s for s in specs if s["name"] not in wanted and s["key"] not in wanted]
-        if not any(_serves(found.pattern, spec) for spec in left):
+        remaining = [s for s in specs if s["name"] not in wanted and s["key"] not in wanted]
+        if not any(_serves(chunk_map.pattern, spec) for spec in remaining):
             raise MongoError(
                 Code.CANNOT_DROP_SHARD_KEY_INDEX,
                 "Cannot drop the only compatible index for this collection's shard key",
             )
-    return await on_all(request, found, command)
+    return await on_all(request, chunk_map, command)
 
 
 def _serves(pattern: KeyPattern, spec: Document) -> bool:
@@ -185,16 +194,16 @@ def _serves(pattern: KeyPattern, spec: Document) -> bool:
     )
 
 
-async def drop_sharded(request: Request[Router], found: ChunkMap) -> Any:
+async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop a sharded collection on all shards."""
     router = request.node
     try:
         await router.routing.config.command(
-            "admin", {"_configsvrDropCollection": 1, "ns": found.ns}
+            "admin", {"_configsvrDropCollection": 1, "ns": chunk_map.ns}
         )
     finally:
-        router.routing.forget_dropped(found.ns)
-    return {"ns": found.ns}
+        router.routing.forget_dropped(chunk_map.ns)
+    return {"ns": chunk_map.ns}
 
 
 async def drop(request: Request[Router]) -> Any:
@@ -206,8 +215,8 @@ async def drop(request: Request[Router]) -> Any:
         )
     if type(name) is not str or not name or db in CONFIG_DATABASES:
         return NotImplemented
-    found = router.routing.known(db, name)
-    if isinstance(found, ChunkMap):
+    placement = router.routing.known(db, name)
+    if isinstance(placement, ChunkMap):
         return NotImplemented
     ns = f"{db}.{name}"
     reply = await router.routing.config.command("admin", {"_configsvrDropCollection": 1, "ns": ns})
@@ -240,37 +249,39 @@ async def rename_collection(request: Request[Router]) -> Any:
     target_db, target_name = split_namespace(target)
     if source_db == "admin":
         raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection in the admin database")
-    found = await router.routing.find(source_db, source_name)
-    if not at_home(found) or not at_home(await router.routing.find(target_db, target_name)):
-        fields = Passthrough.of(request).own_fields(request.command.name)
+    placement = await router.routing.find(source_db, source_name)
+    if not on_primary_shard(placement) or not on_primary_shard(
+        await router.routing.find(target_db, target_name)
+    ):
+        fields = Passthrough.of(request).command_fields(request.command.name)
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}
-    if target_db != source_db and found.exists:
+    if target_db != source_db and placement.exists:
         await router.routing.config.command(
             "admin",
             {
                 "_configsvrGetDatabase": 1,
                 "database": target_db,
                 "create": True,
-                "primaryShard": found.shard,
+                "primaryShard": placement.shard,
             },
         )
-    there = await router.routing.primary_target(target_db, create=False)
-    if there.channel is not found.channel:
+    destination = await router.routing.primary_target(target_db, create=False)
+    if destination.channel is not placement.channel:
         raise MongoError(
             Code.COMMAND_FAILED, "Source and destination collections must be on same shard"
         )
     try:
-        return await router.forwarder.forward(request, found.channel)
+        return await router.forwarder.forward(request, placement.channel)
     finally:
         router.routing.forget_dropped(source)
 
 
-async def validate_sharded(request: Request[Router], found: ChunkMap) -> Any:
+async def validate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Validate every shard's part."""
-    parts = await each(request, found)
+    parts = await run_on_shards(request, chunk_map)
     return {
-        "ns": found.ns,
+        "ns": chunk_map.ns,
         "valid": all(part.get("valid") for part in parts.values()),
         "nrecords": sum(int(part.get("nrecords", 0)) for part in parts.values()),
         "errors": [error for part in parts.values() for error in part.get("errors", ())],
@@ -285,26 +296,26 @@ async def validate_sharded(request: Request[Router], found: ChunkMap) -> Any:
 async def coll_stats(request: Request[Router]) -> Any:
     """Return an unsharded collection's sizes, with the name of its shard."""
     name = request.target
-    found = await request.node.routing.find(request.db, name if type(name) is str else "")
-    if isinstance(found, ChunkMap):
+    placement = await request.node.routing.find(request.db, name if type(name) is str else "")
+    if isinstance(placement, ChunkMap):
         return NotImplemented
-    return await _retold(
+    return await _forward_and_rewrite(
         request,
-        found,
-        lambda document: {"sharded": False, "primary": found.shard, **without_times(document)},
+        placement,
+        lambda document: {"sharded": False, "primary": placement.shard, **without_times(document)},
     )
 
 
-async def _retold(
-    request: Request[Router], found: Target, tell: Callable[[Document], Document]
+async def _forward_and_rewrite(
+    request: Request[Router], placement: Target, rewrite: Callable[[Document], Document]
 ) -> Any:
     """Ask the one shard and tell its answer in the router's words; an error is told as it is."""
-    reply = await request.node.forwarder.forward(request, found.channel, found.routed)
+    reply = await request.node.forwarder.forward(request, placement.channel, placement.routed)
     assert reply is not None, "the command wants a reply"
     document = bson_codec.decode(reply[BODY_AT:])
     if document.get("ok") != 1.0:
         return reply
-    return tell(document)
+    return rewrite(document)
 
 
 _SUMMED: Final = (
@@ -318,9 +329,9 @@ _SUMMED: Final = (
 )
 
 
-async def coll_stats_sharded(request: Request[Router], found: ChunkMap) -> Any:
+async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Sum the sizes of the shards' parts."""
-    parts = await each(request, found)
+    parts = await run_on_shards(request, chunk_map)
     first = next(iter(parts.values()))
     sums: Document = {name: _sum(parts, name) for name in _SUMMED if name in first}
     indexes: dict[str, int] = {}
@@ -330,12 +341,12 @@ async def coll_stats_sharded(request: Request[Router], found: ChunkMap) -> Any:
     result: Document = {
         "sharded": True,
         "capped": False,
-        "ns": found.ns,
+        "ns": chunk_map.ns,
         **sums,
         "nindexes": first.get("nindexes", 0),
         "indexSizes": indexes,
         "scaleFactor": first.get("scaleFactor", 1),
-        "nchunks": len(found.chunks),
+        "nchunks": len(chunk_map.chunks),
         "shards": parts,
     }
     if sums.get("count"):
@@ -356,10 +367,10 @@ async def db_stats(request: Request[Router]) -> Any:
         targets = {"config": router.routing.config}
     else:
         targets = dict(await router.routing.shards())
-        if db in router.routing.away:
-            home = await router.routing.primary_target(db, create=False)
-            targets = {home.shard: home.channel}
-    command = passthrough.own_fields() | passthrough.reading()
+        if db in router.routing.foreign_databases:
+            primary = await router.routing.primary_target(db, create=False)
+            targets = {primary.shard: primary.channel}
+    command = passthrough.command_fields() | passthrough.for_read()
     replies = await asyncio.gather(
         *(passthrough.run(channel, db, command) for channel in targets.values())
     )
@@ -384,13 +395,13 @@ async def data_size(request: Request[Router]) -> Any:
     if type(request.target) is not str:
         return NotImplemented
     ns_db, name = split_namespace(request.target)
-    found = await router.routing.find(ns_db, name)
-    if not isinstance(found, ChunkMap):
-        return await router.forwarder.forward(request, found.channel)
+    placement = await router.routing.find(ns_db, name)
+    if not isinstance(placement, ChunkMap):
+        return await router.forwarder.forward(request, placement.channel)
     pattern = body.get("keyPattern")
-    if pattern is not None and pattern != found.pattern.spec:
+    if pattern is not None and pattern != placement.pattern.spec:
         raise MongoError(Code.BAD_VALUE, "keyPattern must equal shard key")
-    parts = await each(request, found, versioned=False)
+    parts = await run_on_shards(request, placement, versioned=False)
     return {
         "size": Int64(sum(int(part["size"]) for part in parts.values())),
         "numObjects": Int64(sum(int(part["numObjects"]) for part in parts.values())),
@@ -404,28 +415,30 @@ async def data_size(request: Request[Router]) -> Any:
 
 async def explain(request: Request[Router]) -> Any:
     """Explain on the shards; show it as a mongos does, a pipeline on one shard as it is there."""
-    from psdb_router.reads.explain import as_router, merged
+    from psdb_router.reads.explain import merged, single_shard_explain
 
     router, body, db, inner = request.node, request.body, request.db, request.target
     name = next(iter(inner.values()), None) if type(inner) is dict else None
-    found = await router.routing.find(db, name if type(name) is str else "")
+    placement = await router.routing.find(db, name if type(name) is str else "")
     verbosity = body.get("verbosity", "allPlansExecution")
-    if isinstance(found, ChunkMap) and type(inner) is dict:
+    if isinstance(placement, ChunkMap) and type(inner) is dict:
         kind = next(iter(inner))
         passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
         if kind == "aggregate" and type(inner.get("pipeline")) is list:
             from psdb_router.commands.routed import split_pipelines
 
-            return await split_pipelines.explain(router, passthrough, found, verbosity)
-        shards = shards_for(router.contexts, found, _filter_of(inner), passthrough.body)
-        parts = await each(request, found, shards=shards)
+            return await split_pipelines.explain(router, passthrough, placement, verbosity)
+        shards = shards_for(router.contexts, placement, _filter_of(inner), passthrough.body)
+        parts = await run_on_shards(request, placement, shards=shards)
         hosts = {shard: router.routing.host_of(shard) for shard in shards}
         return merged(parts, hosts, router.host, inner)
-    assert not isinstance(found, ChunkMap)
-    if found.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
-        return await router.forwarder.forward(request, found.channel, found.routed)
-    return await _retold(
-        request, found, lambda document: as_router(document, found.shard, router.host)
+    assert not isinstance(placement, ChunkMap)
+    if placement.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
+        return await router.forwarder.forward(request, placement.channel, placement.routed)
+    return await _forward_and_rewrite(
+        request,
+        placement,
+        lambda document: single_shard_explain(document, placement.shard, router.host),
     )
 
 

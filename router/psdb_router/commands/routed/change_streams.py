@@ -12,7 +12,7 @@ from psdb_base.errors import Code, MongoError, without_frames
 from psdb_base.values import Document
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.change_stream import NAME, refuse_level
-from psdb_router.change_streams.merged import MergedEvents, check_here, shards_changed
+from psdb_router.change_streams.merged import MergedEvents, check_not_foreign, shards_changed_error
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
@@ -32,14 +32,14 @@ async def open_stream(request: Request[Router]) -> Any:
     """Open a change stream: on the cluster's one shard, or merged here from those of all."""
     router, body = request.node, request.body
     shards = await router.routing.shards()
-    if request.db in router.routing.away:
+    if request.db in router.routing.foreign_databases:
         router.routing.forget(request.db)
         return NotImplemented  # its engine has change streams, or says that it has none
-    check_here(router.routing, request.db, router.routing.returned)
+    check_not_foreign(router.routing, request.db, router.routing.returned_databases)
     _check_history(router, body)
     if len(shards) == 1:
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
-        router.owners.follow_shards(reply, router.routing.returned)
+        router.owners.mark_change_stream(reply, router.routing.returned_databases)
         return reply
     refuse_level(request.generic.read_concern.get("level"))
     if "cursor" not in body:
@@ -74,7 +74,9 @@ def _preference(body: Document) -> Document:
 
 def _check_history(router: Router, body: Document) -> None:
     """Raise 286 for a stream from a time at which a shard had events that has left since."""
-    returned = [at for db, at in router.routing.returned.items() if body["$db"] in (db, "admin")]
+    returned = [
+        at for db, at in router.routing.returned_databases.items() if body["$db"] in (db, "admin")
+    ]
     lost = max([router.routing.events_lost_up_to, *returned])
     spec = body["pipeline"][0][NAME]
     if not lost or type(spec) is not dict:
@@ -123,7 +125,7 @@ async def _open_on_all(
         "pipeline": [{NAME: {**spec, **start}}],
         "cursor": {},
         "fromRouter": True,
-        **passthrough.reading(),
+        **passthrough.for_read(),
         # All that is written from now on has a later time, on quiet shards too.
         "$clusterTime": {"clusterTime": clock.now},
     }
@@ -138,7 +140,7 @@ async def _open_on_all(
         try:
             if isinstance(reply, BaseException):
                 raise reply
-            streams.append(ShardStream(passthrough, channel, db, collection, reply, source.news))
+            streams.append(ShardStream(passthrough, channel, db, collection, reply, source.notify))
         except (MongoError, asyncio.CancelledError) as error:
             failure = without_frames(error)
     source.open([name for name, _ in shards], streams)
@@ -203,12 +205,12 @@ async def get_more(request: Request[Router]) -> RawReply:
     return await _reply(router, cursor, batch, b"nextBatch")
 
 
-async def check_lone(router: Router, cursor_id: int, body: Document) -> None:
+async def check_single_shard(router: Router, cursor_id: int, body: Document) -> None:
     """End a stream that passes through from a shard which is no longer the only one."""
     try:
         if len(await router.routing.shards()) > 1:
-            raise with_stream_label(shards_changed())
-        check_here(router.routing, body["$db"], router.owners.returned_before(cursor_id))
+            raise with_stream_label(shards_changed_error())
+        check_not_foreign(router.routing, body["$db"], router.owners.returned_before(cursor_id))
     except MongoError:
         await router.close_cursor(cursor_id, body)
         raise

@@ -54,16 +54,16 @@ async def get_more(request: Request[Router]) -> Any:
             ns = f"{request.db}.{body.get('collection')}"
             router.fail_points.on_get_more(request.connection, ns)
         except MongoError as error:
-            follows = router.owners.follows_shards(cursor_id)
+            follows = router.owners.is_change_stream(cursor_id)
             await router.close_cursor(cursor_id, body)
             if follows:
                 raise with_stream_label(error) from error
             raise
     reply = await router.forwarder.forward(request, owner)
-    if router.owners.follows_shards(cursor_id):
+    if router.owners.is_change_stream(cursor_id):
         from psdb_router.commands.routed import change_streams
 
-        await change_streams.check_lone(router, cursor_id, body)
+        await change_streams.check_single_shard(router, cursor_id, body)
     if reply is not None:
         cursor = replies.read_cursor(reply[BODY_AT:])
         if cursor is None or not cursor[0]:

@@ -9,31 +9,31 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.stale_retry import until_fresh
+from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import decoded, is_error, without_times
-from psdb_router.writes.document_moves import LEAVING_MARK, would_leave
-from psdb_router.writes.keyless_writes import ATTEMPTS_MAX, Look, is_overtaken
+from psdb_router.writes.document_moves import MOVED_FIELD_BYTES, needs_transaction
+from psdb_router.writes.keyless_writes import ATTEMPTS_MAX, WriteAttempt, is_superseded
 from psdb_server.dispatch.command import Request
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT
 
 
-async def find_and_modify(request: Request[Router], found: ChunkMap) -> Any:
+async def find_and_modify(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run a findAndModify; as a transaction when it gives its document to another shard."""
     try:
-        reply = await _run(request, found)
-        if type(reply) is bytes and LEAVING_MARK not in reply:
+        reply = await _run(request, chunk_map)
+        if type(reply) is bytes and MOVED_FIELD_BYTES not in reply:
             return reply
-        done = _read(reply)
+        result = _read(reply)
     except MongoError as error:
-        if not would_leave(error):
+        if not needs_transaction(error):
             raise
         return await _as_transaction(request)
-    return await request.node.writer.mover.settle(
-        Passthrough.of(request), request.db, request.target, done
+    return await request.node.writer.mover.insert_moved(
+        Passthrough.of(request), request.db, request.target, result
     )
 
 
@@ -47,79 +47,83 @@ async def _as_transaction(request: Request[Router]) -> Document:
     router, passthrough = request.node, Passthrough.of(request)
     db, name = request.db, request.target
 
-    async def once() -> Document:
+    async def attempt() -> Document:
         latest = await router.routing.find(db, name, create=False)
         if isinstance(latest, ChunkMap):
             return _read(await _run(request, latest))
         return _read(await router.forwarder.forward(request, latest.channel, latest.routed))
 
     async def work() -> Document:
-        done = await until_fresh(router.routing, f"{db}.{name}", once)
-        return await router.writer.mover.settle(passthrough, db, name, done)
+        result = await retry_on_stale(router.routing, f"{db}.{name}", attempt)
+        return await router.writer.mover.insert_moved(passthrough, db, name, result)
 
-    done, commit = await router.writer.mover.as_transaction(passthrough, work)
+    result, commit = await router.writer.mover.as_transaction(passthrough, work)
     failure = commit.get("writeConcernError")
-    return done if failure is None else {**done, "writeConcernError": failure}
+    return result if failure is None else {**result, "writeConcernError": failure}
 
 
-async def _run(request: Request[Router], found: ChunkMap) -> Any:
+async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run it on the shard of its key, on one that has a match, or to insert."""
     router, body = request.node, request.body
     spec = body.get("query", {})
-    shards = shards_for(router.contexts, found, spec, body)
+    shards = shards_for(router.contexts, chunk_map, spec, body)
     upsert = bool(body.get("upsert")) and "update" in body and not body.get("remove")
-    named = (
+    targeted = (
         not upsert
-        or len(found.owners) == 1
-        or (targeting.exact_key(found.pattern, spec, body.get("collation")) is not None)
+        or len(chunk_map.owners) == 1
+        or (targeting.exact_key(chunk_map.pattern, spec, body.get("collation")) is not None)
     )
-    if len(shards) == 1 and named:
-        reply = await router.forwarder.forward_to(request, shards[0], found)
+    if len(shards) == 1 and targeted:
+        reply = await router.forwarder.forward_to(request, shards[0], chunk_map)
         if not upsert or reply is None or not is_error(reply[BODY_AT:]):
             return reply
         error = error_of(bson_codec.decode(reply[BODY_AT:]))
-        if error.code != Code.WOULD_CHANGE_OWNING_SHARD or would_leave(error):
+        if error.code != Code.WOULD_CHANGE_OWNING_SHARD or needs_transaction(error):
             return reply
-    done = await _run_on_one(request, found, found.owners if upsert else shards, upsert=upsert)
-    return without_times(done)
+    result = await _run_on_one(
+        request, chunk_map, chunk_map.owners if upsert else shards, upsert=upsert
+    )
+    return without_times(result)
 
 
 async def _run_on_one(
-    request: Request[Router], found: ChunkMap, shards: list[str], *, upsert: bool
+    request: Request[Router], chunk_map: ChunkMap, shards: list[str], *, upsert: bool
 ) -> Document:
     """Find one document on several shards, and run the command about it."""
     router, body = request.node, request.body
     passthrough = Passthrough.of(request)
     spec = body.get("query", {})
-    wanted = {
+    query = {
         "filter": spec,
         **{name: body.get(name) for name in ("sort", "collation", "hint", "let")},
     }
     for _ in range(ATTEMPTS_MAX):
-        look = Look(router.writer.keyless, passthrough, request.db, request.target, found, wanted)
-        chosen = await look.one(shards)
-        command = passthrough.own_fields() | passthrough.writing()
+        attempt = WriteAttempt(
+            router.writer.keyless, passthrough, request.db, request.target, chunk_map, query
+        )
+        chosen = await attempt.choose_target(shards)
+        command = passthrough.command_fields() | passthrough.for_write()
         if chosen is not None:
-            shard, about = chosen
-            routed = look.routed(shard)
-            if about is not None:
-                command["query"] = {"$and": [about, spec]}
+            shard, document_filter = chosen
+            routed = attempt.routed(shard)
+            if document_filter is not None:
+                command["query"] = {"$and": [document_filter, spec]}
         elif upsert:
             statement = {"u": body["update"], "arrayFilters": body.get("arrayFilters")}
-            shard, routed = await look.upsert(statement, body)
+            shard, routed = await attempt.upsert(statement, body)
         else:  # An empty filter's answer in the command's own shape.
-            shard, routed = found.owners[0], look.routed(found.owners[0])
+            shard, routed = chunk_map.owners[0], attempt.routed(chunk_map.owners[0])
             command["query"] = {"$alwaysFalse": 1}
         try:
             reply = await passthrough.run(
                 await router.routing.shard(shard), request.db, command, routed
             )
         except MongoError as error:
-            if not is_overtaken(error):
+            if not is_superseded(error):
                 raise
             continue
-        as_asked = chosen is None or chosen[1] is None
-        done = reply.get("lastErrorObject", {}).get("n") or as_asked
-        if done or reply.get("value") is not None:
+        unmodified_query = chosen is None or chosen[1] is None
+        result = reply.get("lastErrorObject", {}).get("n") or unmodified_query
+        if result or reply.get("value") is not None:
             return reply
     raise MongoError(Code.WRITE_CONFLICT, "the document to be written changes all the time")

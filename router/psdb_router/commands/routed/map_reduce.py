@@ -20,7 +20,7 @@ _FIELDS: Final = FieldSet("mapReduce", FIELDS)
 _OTHERS: Final = GENERIC_FIELDS | {"mapReduce"}
 
 
-async def map_reduce(request: Request[Router], found: ChunkMap | Target) -> Document:
+async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> Document:
     """Run the functions and return or write the results."""
     router, body, db, name = request.node, request.body, request.db, request.target
     args = _FIELDS.parse(body, _OTHERS)
@@ -35,8 +35,8 @@ async def map_reduce(request: Request[Router], found: ChunkMap | Target) -> Docu
         for option in ("bypassDocumentValidation", "collation")
         if args.get(option)
     }
-    if isinstance(found, ChunkMap) and "defaultCollation" in found.row:
-        source.setdefault("collation", found.row["defaultCollation"])
+    if isinstance(placement, ChunkMap) and "defaultCollation" in placement.row:
+        source.setdefault("collation", placement.row["defaultCollation"])
     ports = router.pipeline_ports(Passthrough(request.connection, source, request.op))
     scripts = router.scripts()
     if scripts is None:
@@ -47,5 +47,5 @@ async def map_reduce(request: Request[Router], found: ChunkMap | Target) -> Docu
     job = Job(scripts, request.op, args, context.collation)
     await job.take_all(run_pipeline(ports, source))
     if output.kind == "inline":
-        return {"results": [one async for batch in job.results() for one in batch]}
+        return {"results": [document async for batch in job.results() for document in batch]}
     return await write_results(job, output, ports, env)

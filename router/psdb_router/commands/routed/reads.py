@@ -17,28 +17,28 @@ from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.batches import first_batch, snapshot_time
 from psdb_router.reads.find_split import split_find
-from psdb_router.reads.merged_cursors import MergedSource, open_streams
+from psdb_router.reads.merged_cursors import MergedSource, open_shard_cursors
 from psdb_router.server import Router
 from psdb_server.arguments.numbers import count_limit, sum_of, with_whole
 from psdb_server.dispatch.command import Request
 
 
-async def find(request: Request[Router], found: ChunkMap) -> Any:
+async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run a find: on one shard as it came, on several with one cursor over all."""
     router, body = request.node, with_whole(request.body, "skip", "limit", "batchSize")
-    shards = shards_for(router.contexts, found, body.get("filter", {}), body)
+    shards = shards_for(router.contexts, chunk_map, body.get("filter", {}), body)
     partial = body.get("allowPartialResults") is True
     if (len(shards) == 1 and not partial) or not _well_formed(body):
-        return await router.forwarder.forward_to(request, shards[0], found, opens_cursor=True)
+        return await router.forwarder.forward_to(request, shards[0], chunk_map, opens_cursor=True)
     if body.get("tailable"):
         raise MongoError(Code.BAD_VALUE, "tailable cursor requested on a sharded collection")
     passthrough = Passthrough.of(replace(request, body=body))
     key, shape, command = split_find(router.contexts, passthrough)
-    streams, missing = await open_streams(
+    streams, missing = await open_shard_cursors(
         passthrough,
         request.db,
         command,
-        await router.routing.endpoints(found, shards),
+        await router.routing.endpoints(chunk_map, shards),
         partial=partial,
     )
     source = MergedSource(
@@ -58,7 +58,7 @@ async def find(request: Request[Router], found: ChunkMap) -> Any:
         router.cursors,
         request,
         source,
-        found.ns,
+        chunk_map.ns,
         int(size),
         single=bool(body.get("singleBatch")),
         interrupt=source.close,
@@ -73,18 +73,18 @@ def _well_formed(body: Document) -> bool:
     return all(type(body.get(name, {})) is dict for name in ("filter", "sort", "projection"))
 
 
-async def count(request: Request[Router], found: ChunkMap) -> Any:
+async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Sum the counts of the shards."""
     router, body = request.node, with_whole(request.body, "skip")
-    shards = shards_for(router.contexts, found, body.get("query", {}), body)
+    shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
     if len(shards) == 1 or not _countable(body):
-        return await router.forwarder.forward_to(request, shards[0], found)
+        return await router.forwarder.forward_to(request, shards[0], chunk_map)
     limit, skip = count_limit(body), int(body.get("skip", 0))
     passthrough = Passthrough.of(request)
-    command = passthrough.own_fields("skip", "limit") | passthrough.reading()
+    command = passthrough.command_fields("skip", "limit") | passthrough.for_read()
     if limit:
         command["limit"] = sum_of(limit, skip)
-    parts = await _on_each(passthrough, request, command, found, shards)
+    parts = await _on_each(passthrough, request, command, chunk_map, shards)
     total = max(0, sum(int(part["n"]) for part in parts) - skip)
     if limit:
         total = min(total, limit)
@@ -101,24 +101,24 @@ async def _on_each(
     passthrough: Passthrough,
     request: Request[Router],
     command: Document,
-    found: ChunkMap,
+    chunk_map: ChunkMap,
     shards: list[str],
 ) -> list[Document]:
-    targets = await request.node.routing.endpoints(found, shards)
+    targets = await request.node.routing.endpoints(chunk_map, shards)
     return await asyncio.gather(
         *(passthrough.run(channel, request.db, command, routed) for channel, routed in targets)
     )
 
 
-async def distinct(request: Request[Router], found: ChunkMap) -> Any:
+async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Unite the values of the shards."""
     router, body = request.node, request.body
-    shards = shards_for(router.contexts, found, body.get("query", {}), body)
+    shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
     if len(shards) == 1:
-        return await router.forwarder.forward_to(request, shards[0], found)
+        return await router.forwarder.forward_to(request, shards[0], chunk_map)
     passthrough = Passthrough.of(request)
-    command = passthrough.own_fields() | passthrough.reading()
-    parts = await _on_each(passthrough, request, command, found, shards)
+    command = passthrough.command_fields() | passthrough.for_read()
+    parts = await _on_each(passthrough, request, command, chunk_map, shards)
     context, _env = router.contexts.for_command(body)
     values: dict[bytes, Any] = {}
     for part in parts:

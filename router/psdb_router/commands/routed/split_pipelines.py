@@ -23,7 +23,7 @@ from psdb_server.execution.scripting import Scripts
 from psdb_server.sessions.cursors import batch_size_of
 
 
-async def aggregate(request: Request[Router], found: ChunkMap | Target) -> Any:
+async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> Any:
     """Run a pipeline over a sharded collection, or one that touches other shards."""
     router, body = request.node, request.body
     pipeline = body["pipeline"]
@@ -33,12 +33,12 @@ async def aggregate(request: Request[Router], found: ChunkMap | Target) -> Any:
     compiled = compile_pipeline(
         pipeline, context, database=body["$db"], collection=name if type(name) is str else None
     )
-    shards = target_shards(router.contexts, found, compiled, body)
-    if isinstance(found, ChunkMap) and len(shards) == 1 and not compiled.foreign:
-        return await router.forwarder.forward_to(request, shards[0], found, opens_cursor=True)
+    shards = target_shards(router.contexts, placement, compiled, body)
+    if isinstance(placement, ChunkMap) and len(shards) == 1 and not compiled.foreign:
+        return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
     passthrough = Passthrough.of(request)
     if body.get("explain"):
-        return await explain(router, passthrough, found, "queryPlanner")
+        return await explain(router, passthrough, placement, "queryPlanner")
     if "cursor" not in body:
         raise MongoError(
             Code.FAILED_TO_PARSE,
@@ -50,7 +50,7 @@ async def aggregate(request: Request[Router], found: ChunkMap | Target) -> Any:
     scripts = context.javascript
     if isinstance(scripts, Scripts) and scripts.used and _calls_scripts(split.merger.spec):
         ports.scripts = scripts
-    batches = await open_pipeline(ports, body, found, shards, split, env)
+    batches = await open_pipeline(ports, body, placement, shards, split, env)
     source = RoutedSource(ports, batches)
     if compiled.writes is not None:
         check_level(request.generic.read_concern.get("level"), compiled.writes.name)
@@ -65,7 +65,7 @@ def _calls_scripts(spec: Any) -> bool:
 
 
 async def explain(
-    router: Router, passthrough: Passthrough, found: ChunkMap | Target, verbosity: str
+    router: Router, passthrough: Passthrough, placement: ChunkMap | Target, verbosity: str
 ) -> Document:
     """Explain a pipeline over several shards: each shard's plan, and who runs what."""
     body = passthrough.body
@@ -74,7 +74,7 @@ async def explain(
         body["pipeline"], context, database=body["$db"], collection=body["aggregate"]
     )
     split = split_pipeline(compiled)
-    shards = target_shards(router.contexts, found, compiled, body)
+    shards = target_shards(router.contexts, placement, compiled, body)
     inner: Document = {
         "aggregate": body["aggregate"],
         "pipeline": split.shard_pipeline,
@@ -84,7 +84,7 @@ async def explain(
     } | {name: body[name] for name in ("collation", "let", "hint") if name in body}
     parts: Document = {}
     for shard in shards:
-        routed = found.routed(shard) if isinstance(found, ChunkMap) else found.routed
+        routed = placement.routed(shard) if isinstance(placement, ChunkMap) else placement.routed
         reply = await passthrough.run(
             await router.routing.shard(shard),
             body["$db"],

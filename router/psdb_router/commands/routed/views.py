@@ -36,7 +36,7 @@ def pipeline_for(request: Request[Router], error: MongoError) -> Request[Router]
         "aggregate": view["ns"].partition(".")[2],
         "pipeline": [*view["pipeline"], *pipeline],
         **extra,
-        **Passthrough.of(request).reading(),
+        **Passthrough.of(request).for_read(),
         "$db": request.db,
     }
     if "collation" in view:
@@ -76,8 +76,8 @@ def _first_batch(reply: Any) -> list[Document]:
 
 def _check_collation(body: Document, view: Document) -> None:
     """Raise 167 for a collation that is not the view's own."""
-    given, own = body.get("collation"), view.get("collation")
-    if given and Collation.parse(given) != (Collation.parse(own) if own else None):
+    given, default = body.get("collation"), view.get("collation")
+    if given and Collation.parse(given) != (Collation.parse(default) if default else None):
         ns = f"{body['$db']}.{next(iter(body.values()))}"
         raise MongoError(
             Code.OPTION_NOT_SUPPORTED_ON_VIEW, f"Cannot override a view's default collation: {ns}"

@@ -12,10 +12,10 @@ from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import ARRAYS
-from psdb_router.writes.document_moves import LEAVING, LEAVING_MARK
-from psdb_router.writes.sharded_writes import WriteRun
-from psdb_router.writes.statements import AGAIN_CODES, Write, reply_of
+from psdb_router.servers.messages import STATEMENT_FIELDS
+from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
+from psdb_router.writes.sharded_writes import WriteBatch
+from psdb_router.writes.statements import REROUTE_WRITE_CODES, Write, reply_of
 from psdb_server.dispatch.command import Request
 from psdb_wire.frames import BODY_AT, Message
 
@@ -38,88 +38,88 @@ async def write(request: Request[Router]) -> Any:
     """Send a write on an unsharded collection; go on by statements if it is sharded meanwhile."""
     router = request.node
     name = request.target if type(request.target) is str else ""
-    found = router.routing.known(request.db, name)
-    if found is None:
+    placement = router.routing.known(request.db, name)
+    if placement is None:
         creates = request.command.name != "delete"
-        found = await router.routing.find(request.db, name, create=creates)
-    if isinstance(found, ChunkMap):
+        placement = await router.routing.find(request.db, name, create=creates)
+    if isinstance(placement, ChunkMap):
         return NotImplemented
-    reply = await router.forwarder.forward(request, found.channel, found.routed)
-    return await resumed(request, reply)
+    reply = await router.forwarder.forward(request, placement.channel, placement.routed)
+    return await retry_rejected_statements(request, reply)
 
 
-async def resumed(request: Request[Router], reply: bytes | None) -> Any:
+async def retry_rejected_statements(request: Request[Router], reply: bytes | None) -> Any:
     """Return a reply, or go on by statements after one some of which met a stale routing."""
-    if reply is None or not (b"\x04writeErrors\x00" in reply or LEAVING_MARK in reply):
+    if reply is None or not (b"\x04writeErrors\x00" in reply or MOVED_FIELD_BYTES in reply):
         return reply
     first = bson_codec.decode(reply[BODY_AT:])
-    again = any(row.get("code") in AGAIN_CODES for row in first.get("writeErrors", ()))
-    if not again and LEAVING not in first:
+    rejected = any(row.get("code") in REROUTE_WRITE_CODES for row in first.get("writeErrors", ()))
+    if not rejected and MOVED_FIELD not in first:
         return reply
     kind = request.command.name
     writes = _writes(kind, request.message, request.body)
     assert writes is not None
-    run = _run_for(request)
-    run.size = len(writes)
-    left, _error = await run.take(writes, first)
-    return reply_of(kind, await run.all(left))
+    batch = _batch_for(request)
+    batch.size = len(writes)
+    remaining, _error = await batch.record_reply(writes, first)
+    return reply_of(kind, await batch.all(remaining))
 
 
-def _run_for(request: Request[Router]) -> WriteRun:
+def _batch_for(request: Request[Router]) -> WriteBatch:
     """Make the run of an insert, update or delete command."""
     kind = request.command.name
     passthrough = Passthrough.of(request)
-    return WriteRun(
+    return WriteBatch(
         request.node.writer,
         passthrough,
         request.db,
         request.target,
-        passthrough.own_fields(kind, ARRAYS[kind]),
+        passthrough.command_fields(kind, STATEMENT_FIELDS[kind]),
         request.generic.stmt_ids,
     )
 
 
 def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
-    raws = _raws(message, body, ARRAYS[kind])
+    raws = _raws(message, body, STATEMENT_FIELDS[kind])
     if raws is None:
         return None
     return list(map(Write, count(), repeat(kind), bson_codec.decode_all(raws), raws))
 
 
-async def write_sharded(request: Request[Router], found: ChunkMap) -> Any:
+async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run an insert, update or delete on a sharded collection."""
     router, kind = request.node, request.command.name
     writes = _writes(kind, request.message, request.body)
-    shard = None if writes is None else _only_shard(found, writes, request.body)
+    shard = None if writes is None else _only_shard(chunk_map, writes, request.body)
     if writes is None or not writes or shard is not None:
         # A malformed one is refused by any of them.
-        reply = await router.forwarder.forward_to(request, shard or found.owners[0], found)
-        return reply if writes is None else await resumed(request, reply)
-    if kind == "insert" and "_id" in found.pattern.names:
-        for one in writes:
-            if "_id" not in one.document:
-                one.document = {"_id": router.world.random.object_id(), **one.document}
-                one.raw = bson_codec.encode(one.document)
-    return reply_of(kind, await _run_for(request).all(writes))
+        reply = await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
+        return reply if writes is None else await retry_rejected_statements(request, reply)
+    if kind == "insert" and "_id" in chunk_map.pattern.names:
+        for statement in writes:
+            if "_id" not in statement.document:
+                statement.document = {"_id": router.world.random.object_id(), **statement.document}
+                statement.raw = bson_codec.encode(statement.document)
+    return reply_of(kind, await _batch_for(request).all(writes))
 
 
-def _only_shard(found: ChunkMap, writes: list[Write], body: Document) -> str | None:
+def _only_shard(chunk_map: ChunkMap, writes: list[Write], body: Document) -> str | None:
     """Return the shard that all statements are for by their keys, None when there is no one."""
-    pattern = found.pattern
+    pattern = chunk_map.pattern
     shards: set[str] = set()
-    for one in writes:
-        if one.kind == "insert":
-            if "_id" not in one.document and "_id" in pattern.names:
+    for statement in writes:
+        if statement.kind == "insert":
+            if "_id" not in statement.document and "_id" in pattern.names:
                 return None
             try:
-                key: bytes | None = pattern.key(one.document)
+                key: bytes | None = pattern.key(statement.document)
             except MongoError:
                 return None
-        elif one.multi:
+        elif statement.multi:
             return None
         else:
-            spec = one.document.get("q")
-            collation = one.document.get("collation")
+            spec = statement.document.get("q")
+            collation = statement.document.get("collation")
             key = (
                 targeting.exact_key(pattern, spec, collation or body.get("collation"))
                 if type(spec) is dict
@@ -127,7 +127,7 @@ def _only_shard(found: ChunkMap, writes: list[Write], body: Document) -> str | N
             )
         if key is None:
             return None
-        shards.add(found.shard_of(key))
+        shards.add(chunk_map.shard_of(key))
         if len(shards) > 1:
             return None
     return shards.pop() if shards else None
