@@ -1,1 +1,1 @@
-"""Floor 7: the router, PSDB's mongos: it finds the shard of each command and forwards it."""
+"""The query router, PSDB's mongos: routes each command to its shards and merges the results."""

@@ -1,9 +1,7 @@
-"""Which shard a cursor lives on.
+"""The cursor registry: records which shard holds each single-shard cursor.
 
-Cursor ids are the shards' own (63 random bits), passed through to the client untouched; the
-router only remembers where each one came from. A cursor lives as long as its session, which the
-shard ends when it hears nothing of it: so the router tells the shards which sessions are in use
-(`psdb_router.session_refresh`).
+Cursor ids are the shards' own (63 random bits) and reach the client unchanged. A cursor lives as
+long as its session, which `psdb_router.session_refresh` keeps alive on the shards.
 """
 
 from __future__ import annotations
@@ -30,10 +28,10 @@ class _Owner(NamedTuple):
 
 
 class CursorOwners:
-    """Open cursors' channels, by cursor id.
+    """Maps the id of each open single-shard cursor to its shard.
 
     Attributes:
-        total: how many cursors there ever were
+        total: The number of cursors ever registered.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -46,50 +44,43 @@ class CursorOwners:
         return len(self._owners)
 
     def remember(self, cursor_id: int, channel: Shard, lsid: SessionId | None) -> None:
-        """Note a cursor that is open."""
+        """Register an open cursor, or update the time of its last use."""
         self.total += cursor_id not in self._owners
         self._owners[cursor_id] = _Owner(channel, lsid, self._clock.monotonic())
 
     def mark_change_stream(self, reply: bytes | None, returned: dict[str, str]) -> None:
-        """Note that the cursor which a reply opened is a change stream of the only shard."""
+        """Mark the cursor that a reply opens as a change stream on the cluster's only shard."""
         cursor = None if reply is None else read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
             self._streams[cursor[0]] = returned
 
     def returned_before(self, cursor_id: int) -> dict[str, str]:
-        """Return `RoutingTable.returned` as it was when a change stream was opened."""
+        """Return `RoutingTable.returned_databases` as of the opening of a change stream."""
         return self._streams.get(cursor_id, {})
 
     def is_change_stream(self, cursor_id: int) -> bool:
-        """Tell whether a cursor has to end when there is another shard."""
+        """Return whether a cursor is a change stream, which must end if a shard is added."""
         return cursor_id in self._streams
 
     def owner(self, cursor_id: int) -> Shard | None:
-        """Return where a cursor lives, None for an unknown one."""
+        """Return the channel to a cursor's shard, or None for an unknown cursor."""
         owner = self._owners.get(cursor_id)
         return None if owner is None else owner.channel
 
     def session_of(self, cursor_id: int) -> SessionId | None:
-        """Return the session that a cursor is of."""
         owner = self._owners.get(cursor_id)
         return None if owner is None else owner.lsid
 
     def forget(self, cursor_id: int) -> None:
-        """Note that a cursor is closed."""
         self._owners.pop(cursor_id, None)
         self._streams.pop(cursor_id, None)
 
     def sessions(self) -> set[SessionId]:
-        """Return the sessions that have cursors."""
+        """Return the sessions that have an open cursor."""
         return {owner.lsid for owner in self._owners.values() if owner.lsid is not None}
 
     def expire(self, sessions: Container[SessionId]) -> None:
-        """Forget cursors that the shards must have closed: with their session, or for idleness.
-
-        Args:
-            sessions: Those that live.
-
-        """
+        """Drop the idle cursors that the shards must have closed; `sessions` are still alive."""
         horizon = self._clock.monotonic() - 2 * CURSOR_IDLE_SECONDS_MAX
         for cursor_id, owner in list(self._owners.items()):
             if owner.used < horizon and (owner.lsid is None or owner.lsid not in sessions):

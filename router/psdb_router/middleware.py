@@ -1,4 +1,4 @@
-"""A statement of a transaction on its way through a router."""
+"""The router's middleware: the `maxTimeMS` limit, and the statements of transactions."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from psdb_server.sessions.transactions import ENDING
 
 
 def is_router_command(command: Command) -> bool:
-    """Tell whether a command is the router's own."""
+    """Return whether the router runs a command itself instead of forwarding it."""
     return not command.forwarded
 
 
 def enforce_time_limit(run: Run) -> Run:
-    """Return what runs a command so that no server it asks keeps it beyond its time."""
+    """Wrap a handler so that an unresponsive server cannot hold it past its deadline."""
 
     async def limited(request: Request) -> Any:
         return await request.op.wait(run(request))
@@ -32,12 +32,12 @@ def enforce_time_limit(run: Run) -> Run:
 
 
 def is_statement(command: Command) -> bool:
-    """Tell whether a command is part of a transaction, and does not end it."""
+    """Return whether a command in a transaction is a statement, not its commit or abort."""
     return command.name not in ENDING
 
 
 def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -> Run:
-    """Run a command as a part of its transaction, which an error of the router's own ends too."""
+    """Wrap a handler to run in its transaction; an error on the router aborts the transaction."""
 
     async def part(request: Request) -> Any:
         transaction = request.op.transaction = await transactions.enter(request)
@@ -57,7 +57,7 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
 async def _run_with_snapshot_retry(
     request: Request, transaction: RoutedTransaction, run: Run
 ) -> Any:
-    """Run a statement; the first one again where a shard has kept nothing of the chosen time."""
+    """Run a statement; retry the first one once if a shard has no history at the chosen time."""
     try:
         reply = await run(request)
     except MongoError as error:

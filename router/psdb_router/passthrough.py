@@ -1,10 +1,9 @@
-"""What of a client's command goes along with the requests that the router makes for it.
+"""Passes a client's generic arguments through to the subrequests that the router sends for it.
 
-A command that one shard can run as a whole passes through as it came. For all others the router
-makes requests of its own: reads on several shards, parts of a batch, a look at another
-collection. Whose they are, how long they may take and at which level they read and write is what
-the client said: one `Passthrough` per command knows it, and who makes a request says of which kind
-it is.
+A command that one shard can run whole is forwarded unchanged. For any other command the router
+builds requests of its own: reads on several shards, parts of a write batch, lookups in other
+collections. These must carry the client's session, time limit, read concern and write concern. One
+`Passthrough` per command holds those arguments and selects them by the kind of subrequest.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
 _ALL: Final = frozenset({"getMore", "read", "write"})
 _INTERNAL: Final = frozenset({"internal"})
-"""Commands between servers are in no version of the API that a client may insist on."""
+"""Internal commands get no Stable API arguments, because they are in no API version."""
 _REQUEST_KINDS: Final = {
     "$audit": _ALL,
     "$clusterTime": _ALL | _INTERNAL,
@@ -52,8 +51,10 @@ _REQUEST_KINDS: Final = {
     "txnNumber": _WRITE | _INTERNAL,
     "writeConcern": _WRITE,
 }
-"""Generic arguments, and which kinds of requests take them. `maxTimeMS` is told anew each time;
-numbers of statements are those of the client's command, and go with the statements."""
+"""The kinds of subrequest that receive each generic argument.
+
+`maxTimeMS` is recomputed for every subrequest. Statement ids travel with their statements.
+"""
 
 
 def _uses_current_time(raw: bytes) -> bool:
@@ -61,15 +62,14 @@ def _uses_current_time(raw: bytes) -> bool:
 
 
 class Passthrough:
-    """What travels with each request made for one client's command.
+    """Builds and sends the subrequests of one client command.
 
     Attributes:
-        connection: The client's: a shard in this process runs the request on its behalf.
-        body: The command as the client sent it.
-        op: The operation that the requests are part of; for a cursor, that of the latest getMore.
-        note_reply: Called with each reply as it came: the router keeps up with the shards' times.
-        moment: Gives the time that an operation has.
-
+        connection: The client's connection; a shard in this process runs requests on its behalf.
+        body: The client's command.
+        op: The operation that owns the subrequests; for a cursor, the latest getMore.
+        note_reply: Called with each raw reply, to advance the router's cluster time.
+        moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
     """
 
     __slots__ = ("body", "connection", "moment", "note_reply", "op")
@@ -90,7 +90,7 @@ class Passthrough:
 
     @classmethod
     def of(cls, request: Request) -> Passthrough:
-        """Take it from a command: from now on the router has a part in running it."""
+        """Create the passthrough of a request, which then no longer counts as forwarded."""
         request.op.forwarded = False
         steps.CHECK.set(request.op.spend)
         clock, moment = request.node.clock, request.node.moment
@@ -100,27 +100,27 @@ class Passthrough:
         )
 
     def attach(self, op: Operation) -> None:
-        """Go on as a part of another operation: the getMore that fetches from the cursor now."""
+        """Continue under another operation: the getMore that now reads from the cursor."""
         self.op = op
         if op.connection is not None:
             self.connection = op.connection
 
-    # -- the fields ------------------------------------------------------------------------------
+    # -- arguments -------------------------------------------------------------------------------
 
     def for_read(self, *extra: str) -> Document:
-        """Return the fields of a request that reads, with those of the command named here."""
+        """Return the generic arguments of a read, plus the client's fields named in `extra`."""
         return self._fields("read", extra)
 
     def for_write(self, *extra: str) -> Document:
-        """Return the fields of a request that writes, with those of the command named here."""
+        """Return the generic arguments of a write, plus the client's fields named in `extra`."""
         return self._fields("write", extra)
 
     def for_internal(self, *extra: str) -> Document:
-        """Return the fields of a command between servers, with those of the command named here."""
+        """Return the generic arguments of an internal command, plus the fields in `extra`."""
         return self._fields("internal", extra)
 
     def for_get_more(self) -> Document:
-        """Return the fields of a getMore."""
+        """Return the generic arguments of a getMore."""
         return self._fields("getMore", ())
 
     def _fields(self, kind: str, extra: Sequence[str]) -> Document:
@@ -140,14 +140,14 @@ class Passthrough:
         return fields
 
     def command_fields(self, *without: str) -> Document:
-        """Return what the client's command says beside its generic arguments."""
+        """Return the client's command without its generic arguments and the fields named."""
         return {
             name: value
             for name, value in self.body.items()
             if name not in GENERIC_FIELDS and name not in without
         }
 
-    # -- the requests ----------------------------------------------------------------------------
+    # -- subrequests -----------------------------------------------------------------------------
 
     async def send(
         self,
@@ -157,14 +157,14 @@ class Passthrough:
         routed: Routed | None = None,
         sequences: Sequence[tuple[str, list[bytes]]] = (),
     ) -> bytes:
-        """Send a command and return the reply's body as it came, ok or not."""
+        """Send a command and return the raw body of the reply, even if it is an error."""
         command = {**command, "$db": db}
         body = bson_codec.encode(command)
         if self.moment is not None and (
             _uses_current_time(body)
             or any(map(_uses_current_time, chain(*(rows for _, rows in sequences))))
         ):
-            now, time = self.moment(self.op)  # the same on all shards
+            now, time = self.moment(self.op)  # all shards must see the same time
             command["runtimeConstants"] = {"localNow": now, "clusterTime": time}
             body = bson_codec.encode(command)
         raw = build_op_msg(1, 0, body, sequences=sequences)
@@ -185,7 +185,7 @@ class Passthrough:
             reply = await channel.forward(self.connection, message)
         else:
             reply = await transaction.forward(self.connection, channel, message)
-        assert reply is not None, "the command wants a reply"
+        assert reply is not None, "the command expects a reply"
         self.note_reply(reply)
         return reply[BODY_AT:]
 

@@ -1,7 +1,8 @@
-"""What clients of a shared port have open, which ends with their connection.
+"""Cursors and transactions that are pinned to a load-balanced connection.
 
-Such a driver keeps a cursor or a transaction on the connection that began it, since the next one
-may lead to another router. So it cannot end them once that is gone (drivers' "Load Balancers").
+Behind a load balancer, a driver keeps a cursor or transaction on the connection that started it,
+because another connection may reach another router. If that connection is lost, the driver cannot
+release them, so the router does (see the drivers' "Load Balancers" specification).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Samples of the queries that pass a router, for `analyzeShardKey`."""
+"""Query sampling for `analyzeShardKey`."""
 
 from __future__ import annotations
 
@@ -22,11 +22,10 @@ _SAMPLE_BYTES_MAX: Final = 16 * 1024
 
 
 class QuerySampler:
-    """Takes the first query of a collection in each interval, and saves them now and then.
+    """Samples the first query on a collection in each interval, and saves samples in batches.
 
     Attributes:
-        analyzers: The collections that are sampled, with this router's rate.
-
+        analyzers: The sampled collections by namespace, each with this router's sample rate.
     """
 
     def __init__(self, world: World, config: Shard) -> None:
@@ -36,7 +35,7 @@ class QuerySampler:
         self._taken: list[Document] = []
 
     def sample(self, request: Request) -> None:
-        """Take a command if it is its turn; of a batch, the first statement."""
+        """Record a command if a sample is due; of a write batch, keep the first statement."""
         name, world = request.command.name, self._world
         analyzer = self.analyzers.get(f"{request.db}.{request.target}")
         now = world.clock.monotonic()
@@ -60,7 +59,7 @@ class QuerySampler:
             )
 
     async def save(self) -> None:
-        """Give the config servers what was taken; while they are away it is lost."""
+        """Write the pending samples to the config server; they are lost if it is unavailable."""
         taken, self._taken = self._taken, []
         if taken:
             with suppress(MongoError):
@@ -69,7 +68,7 @@ class QuerySampler:
                 )
 
     async def saved(self, spec: Document) -> list[Document]:
-        """Return the samples of all routers that match a filter."""
+        """Return the saved samples, from all routers, that match a filter."""
         await self.save()
         reply = await self._config.command(
             "config", {"find": "sampledQueries", "filter": spec, "batchSize": 1_000_000}

@@ -1,4 +1,4 @@
-"""One moment for a snapshot read of several shards, which would else choose one each."""
+"""Chooses the `atClusterTime` of a snapshot read, so that all shards read at the same time."""
 
 from __future__ import annotations
 
@@ -11,12 +11,10 @@ from psdb_world.hybrid_clock import HybridClock
 
 
 class SnapshotTime:
-    """The cluster time that a read and its cursor see.
+    """The cluster time at which a read and its cursor see the data.
 
     Attributes:
-        time: The time, as the reply tells it.
-        is_first_choice: The router has chosen it, for the first time.
-
+        is_first_choice: Whether the router chose the time and has not yet retried with another.
     """
 
     def __init__(self, time: Timestamp, *, is_first_choice: bool = False) -> None:
@@ -24,14 +22,14 @@ class SnapshotTime:
         self.is_first_choice = is_first_choice
 
     def let_go(self) -> None:
-        """Do nothing when the cursor is closed: the shards keep what it needs."""
+        """Do nothing when the cursor closes: the shards hold the snapshot."""
 
 
 def should_retry_snapshot(request: Request, error: MongoError) -> bool:
-    """Tell whether a moment that was chosen here is to be chosen anew.
+    """Return whether to retry a read that failed with SnapshotTooOld (239) at a new time.
 
-    A shard that has kept no old versions yet begins with the first snapshot read. One that has
-    gone on meanwhile has told its time, and the next choice is not before that.
+    A shard starts to keep old versions only at its first snapshot read. If it has advanced past the
+    chosen time, its reply carries its cluster time, so the second choice is late enough.
     """
     moment: SnapshotTime | None = request.op.snapshot
     if error.code != Code.SNAPSHOT_TOO_OLD or moment is None or not moment.is_first_choice:
@@ -41,7 +39,7 @@ def should_retry_snapshot(request: Request, error: MongoError) -> bool:
 
 
 def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
-    """Return a command's body; a snapshot read is given its time, the latest that is known here."""
+    """Return a command's body, with the latest cluster time added to a snapshot read concern."""
     concern, body = request.generic.read_concern, request.body
     if not concern or concern.get("level") != "snapshot" or request.op.transaction is not None:
         return body
@@ -49,7 +47,7 @@ def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
     first = time is None and request.op.snapshot is None
     if time is None:
         time = clock.now
-        # The shards may not have heard of it yet.
+        # Gossip the time as well, because the shards may not have seen it yet.
         body = {
             **body,
             "readConcern": {**concern, "atClusterTime": time},

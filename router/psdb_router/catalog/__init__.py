@@ -1,1 +1,1 @@
-"""What the router knows of the cluster: routes, chunks, views, and which shards a query is for."""
+"""The catalog cache: the placement of databases, collections and chunks, and shard targeting."""

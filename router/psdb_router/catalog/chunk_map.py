@@ -1,7 +1,6 @@
-"""A sharded collection as the router knows it: its key, its chunks in order, versions by shard.
+"""The chunk map of a sharded collection: its shard key, sorted chunks and shard versions.
 
-Look-ups are by bisection, so their cost does not grow with the number of chunks. A map never
-changes; news make another one.
+Lookups use binary search. A map is immutable; an incremental refresh produces a new one.
 """
 
 from __future__ import annotations
@@ -17,18 +16,16 @@ from psdb_base.shard_versions import Routed, ShardVersion
 from psdb_base.values import Document
 
 ChunkRange = tuple[bytes, bytes, Document, Document]
-"""A range of keys with its bounds as documents."""
+"""A range of shard keys: its lower and upper bound as sortable bytes, then as documents."""
 
 
 class ChunkMap:
     """The chunks of one collection at one version.
 
     Args:
-        row: The document of `config.collections`.
-        chunks: Rows `{min, max, shard, lastmod}` in any order.
-        known: Where these begin, if they are in order; how many chunks each shard has, and the
-            highest version of one.
-
+        row: The collection's document in `config.collections`.
+        chunks: Documents `{min, max, shard, lastmod}`, in any order unless `presorted` is given.
+        presorted: The lower bounds of `chunks`, and each shard's chunk count and highest version.
     """
 
     def __init__(
@@ -56,7 +53,7 @@ class ChunkMap:
         }
 
     def routed(self, shard: str, ranges: list[Any] | None = None) -> Routed:
-        """Return what a request to a shard relies on."""
+        """Return the shard version to attach to a request, optionally limited to `ranges`."""
         found = self._routed.get(shard)
         if found is None:
             version = ShardVersion(self.row["lastmodEpoch"], self.row["timestamp"], 0, 0)
@@ -64,10 +61,10 @@ class ChunkMap:
         return found if ranges is None else Routed(found.shard, None, ranges)
 
     def updated(self, row: Document, changes: Iterable[Document]) -> ChunkMap:
-        """Return the map with newer chunks in the place of those they overlap.
+        """Return a map in which the changed chunks replace the chunks that they overlap.
 
-        Only what is new is looked at; the rest is copied as it is. A shard's version is that of
-        its newest chunk: whoever takes a chunk from a shard gives it a newer one, if any is left.
+        Only the changes are examined; the rest is copied. A shard's version is that of its newest
+        chunk. It never falls, because a migration bumps one of the donor's remaining chunks.
         """
         key = self.pattern.bound_key
         changed = sorted((key(chunk["min"]), key(chunk["max"]), chunk) for chunk in changes)
@@ -95,7 +92,7 @@ class ChunkMap:
         return shard
 
     def shards_of(self, ranges: Iterable[Range]) -> list[str]:
-        """Return the shards that own any key of some ranges, in order of name."""
+        """Return the shards that own a key in any of the ranges, sorted by name."""
         found: set[str] = set()
         for low, high in ranges:
             first = max(0, bisect_right(self.lows, low) - 1)
@@ -106,7 +103,7 @@ class ChunkMap:
         return sorted(found)
 
     def ranges_of(self, shard: str) -> list[ChunkRange]:
-        """Return the ranges a shard owns, chunk by chunk."""
+        """Return the range of each chunk that a shard owns."""
         return [self._range_at(at) for at, owner in enumerate(self.shards) if owner == shard]
 
     def _range_at(self, at: int) -> ChunkRange:
@@ -117,7 +114,7 @@ class ChunkMap:
         return self.lows[at], high, chunk["min"], chunk["max"]
 
     def common(self, shard: str, ranges: list[ChunkRange]) -> list[ChunkRange]:
-        """Return what of some pieces a shard owns."""
+        """Return the intersection of `ranges` with the chunks that a shard owns."""
         found: list[ChunkRange] = []
         for wanted in ranges:
             first = max(0, bisect_right(self.lows, wanted[0]) - 1)

@@ -13,9 +13,9 @@ from psdb_world.ports import Random
 
 
 async def list_indexes(channel: Shard, db: str, name: str) -> list[Document]:
-    """Return the specifications of a collection's indexes on one shard, none where there is none.
+    """Return a collection's index specifications on one shard; none if it does not exist.
 
-    There are fewer than a reply holds.
+    The first batch is enough, because the number of indexes is limited.
     """
     try:
         reply = await channel.command(db, {"listIndexes": name})

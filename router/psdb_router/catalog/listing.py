@@ -1,4 +1,4 @@
-"""The rows of `$listClusterCatalog`: what the shards keep, and how it is spread over them."""
+"""The results of `$listClusterCatalog`: each collection's options and its placement."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def _rows(server: Shard, db: str, command: Document) -> list[Document]:
 
 
 async def cluster_catalog(routing: RoutingTable, db: str, spec: Document) -> list[Document]:
-    """Return a row for each collection of a database; on `admin`, of the whole cluster."""
+    """Return a row for each collection of a database, or of the cluster if `db` is `admin`."""
     config = routing.config
     tracked = {row["_id"]: row for row in await _rows(config, "config", {"find": "collections"})}
     primaries = {"admin": "config", "config": "config"} | {
@@ -39,7 +39,7 @@ async def cluster_catalog(routing: RoutingTable, db: str, spec: Document) -> lis
 
 
 async def _placement(config: Shard, row: Document | None, primary: str, spec: Document) -> Document:
-    """Return what the config servers know of a collection, as far as it is asked for."""
+    """Return the sharding fields of a collection's row that the stage's options request."""
     fields: Document = {"sharded": False}
     if row is not None and not row.get("unsplittable"):
         fields = {"sharded": True, "shardKey": row["key"]}

@@ -1,8 +1,8 @@
-"""The routing table: where databases and collections are, learnt from the config server.
+"""The routing table: a cache of the config server's shards, databases and collections.
 
-What is known is kept until a shard says that it is stale (StaleConfig, StaleDbVersion); then it
-is read again and the request goes out anew. So a router that knows old things is slower, never
-wrong: each request carries the versions it relies on, and the shards check them.
+An entry is kept until a shard rejects a request as stale (StaleConfig or StaleDbVersion); it is
+then reloaded and the request is retried. Every request carries the versions that it was routed by
+and the shards check them, so a stale cache costs time but never gives a wrong result.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from psdb_wire.pool import ConnectionPool
 CONFIG_DATABASES = frozenset({"admin", "config", "local"})
 STALE_CODES: Final = frozenset({int(Code.STALE_CONFIG), int(Code.STALE_DB_VERSION)})
 REROUTE_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
-"""Errors of a shard that are for the router, not for the client."""
+"""Shard errors that the router handles itself by routing the request again."""
 _KNOWN_MAX: Final = 100_000
 _LAST_MAPS_MAX: Final = 1000
-"""Maps of chunks are large; without an old one the whole new one is asked for."""
+"""Chunk maps are large, so few are kept. Without a previous map, a refresh loads all chunks."""
 _NO_PRIMARY_TIMEOUT_MS: Final = 1000
 _PRIMARY_TIMEOUT_MS: Final = 5000
 _NO_PRIMARY_CODES: Final = frozenset(
@@ -39,16 +39,15 @@ _ANY_MEMBER: Final[Document] = {
 
 
 class Target:
-    """Where the commands on a collection that is not sharded go.
+    """The placement of an unsharded collection.
 
     Attributes:
-        shard: The name of its shard: the database's primary one, unless it was moved.
-        channel: The way there.
-        routed: What requests rely on; None where nothing is checked.
-        exists: The database is there.
-        is_foreign: The shard is another engine.
-        moved: The one chunk of a collection that was moved as a whole, None for others.
-
+        shard: The name of its shard: the database's primary shard, unless it has been moved.
+        channel: The channel to that shard.
+        routed: The versions to attach to requests; None if the shard checks none.
+        exists: Whether the database exists.
+        is_foreign: Whether the shard runs another database engine.
+        moved: The single-chunk map of a collection placed by `moveCollection`, otherwise None.
     """
 
     __slots__ = ("channel", "exists", "is_foreign", "moved", "routed", "shard")
@@ -71,24 +70,26 @@ class Target:
 
 
 def on_primary_shard(placement: Target | ChunkMap) -> TypeGuard[Target]:
-    """Tell whether a collection is the business of its database's primary shard alone."""
+    """Return whether a collection is untracked and so lives on its database's primary shard."""
     return isinstance(placement, Target) and placement.moved is None
 
 
 class RoutingTable:
-    """Shards by name, databases and collections by name.
+    """Caches the shards of the cluster and the placement of databases and collections.
 
     Args:
-        config: The way to the config server.
-        connect: Makes a channel of a shard's `host`.
-        foreign: Makes the channel of a database on another engine: of its row, that engine, and
-            the way there.
+        config: The channel to the config server.
+        connect: Opens a channel to a shard, given its `host` string.
+        foreign: Creates the channel to a database on another engine, given its document in
+            `config.databases`, the engine's description and the channel to the engine.
 
     Attributes:
-        engines: The shards that are another engine, by name: what it is, and the way there.
-        away: The databases on those, with their shards.
-        returned: Those that were there, with the token from which on this cluster has their events.
-
+        engines: The description and channel of each shard that runs another engine, by name.
+        foreign_databases: The shard of each database that is on such an engine.
+        returned_databases: For each database that has moved back from another engine, the resume
+            token from which this cluster has its change events.
+        sharded_views: Views known to be defined on sharded collections.
+        events_lost_up_to: The resume token below which removed shards may have had events.
     """
 
     def __init__(
@@ -114,13 +115,13 @@ class RoutingTable:
     # -- shards --------------------------------------------------------------------------------
 
     async def close(self) -> None:
-        """Close the ways to the shards and to the config server."""
+        """Close the channels to the shards and to the config server."""
         for channel in self._channels.all():
             await channel.close()
         await self.config.close()
 
     async def refresh_shards(self) -> None:
-        """Read the shards from the config server."""
+        """Reload the list of shards from the config server."""
         self._shards = {
             row["_id"]: (row["host"], self._channels.to(row["host"]))
             for row in await self.shard_rows()
@@ -128,11 +129,11 @@ class RoutingTable:
         }
 
     async def shard_rows(self) -> list[Document]:
-        """Return the rows of `config.shards`, from a secondary while there is no primary."""
+        """Return the documents of `config.shards`, from a secondary if there is no primary."""
         command: Document = {"_configsvrGetShards": 1}
         limit = (
             _NO_PRIMARY_TIMEOUT_MS if self.config.lacks_primary() else _PRIMARY_TIMEOUT_MS
-        )  # it may be lost unnoticed
+        )  # The primary may have failed without the monitor having noticed, so always set a limit.
         try:
             reply = await self.config.command("admin", {**command, "maxTimeMS": limit})
         except MongoError as error:
@@ -154,16 +155,16 @@ class RoutingTable:
         return rows
 
     async def shards(self) -> list[tuple[str, Shard]]:
-        """Return PSDB's own shards as (name, channel), in order of name.
+        """Return the name and channel of each PSDB shard, sorted by name.
 
-        While the config servers have no primary, those that were known before will do.
+        While the config servers have no primary, the cached list is returned.
         """
         if not self._shards or not self.config.lacks_primary():
             await self.refresh_shards()
         return [(name, self._shards[name][1]) for name in sorted(self._shards)]
 
     def name_of(self, channel: Shard) -> str:
-        """Return the name of the shard that a channel leads to, "" for one that is gone."""
+        """Return the name of a channel's shard, or "" if the shard has been removed."""
         return next((name for name, row in self._shards.items() if row[1] is channel), "")
 
     def pools(self) -> list[ConnectionPool]:
@@ -186,7 +187,7 @@ class RoutingTable:
         return [(await self.shard(name), chunk_map.routed(name)) for name in shards]
 
     async def shard(self, name: str) -> Shard:
-        """Return the way to a shard by name."""
+        """Return the channel to a shard. Raises ShardNotFound (70) for an unknown name."""
         if name not in self._shards:
             await self.refresh_shards()
         if name in self.engines:
@@ -196,7 +197,7 @@ class RoutingTable:
         return self._shards[name][1]
 
     def host_of(self, shard: str) -> str:
-        """Return a shard's connection string as it is known."""
+        """Return a shard's current connection string."""
         if shard not in self._shards:
             return shard
         host, channel = self._shards[shard]
@@ -205,16 +206,16 @@ class RoutingTable:
     # -- databases and collections -------------------------------------------------------------
 
     def known(self, db: str, name: str) -> Target | ChunkMap | None:
-        """Return where a collection is when that is known already."""
+        """Return a collection's cached placement, or None if it is not cached."""
         if db in CONFIG_DATABASES:
             return self._config_target
         return self._known.get(f"{db}.{name}")
 
     async def find(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
-        """Return where a collection is, or a database's primary shard for no name.
+        """Return a collection's placement, or the database's primary shard if `name` is empty.
 
-        A database that does not exist is created when `create` is set; otherwise any shard will
-        do, as each of them answers as for an empty database.
+        A missing database is created if `create` is set. Otherwise an arbitrary shard is returned,
+        because every shard answers as for an empty database.
         """
         known = self.known(db, name)
         if known is not None:
@@ -256,10 +257,11 @@ class RoutingTable:
         return found
 
     async def _fetch_routing(self, command: Document) -> Document:
-        """Ask where a collection is.
+        """Fetch a collection's placement from the config server.
 
-        While the config servers have no primary a secondary may say where something is, as the
-        shards check that; that something is not there only a primary can say.
+        While there is no primary, a secondary's answer is accepted if it finds the database,
+        because the shards verify the versions. Only a primary can establish that a database does
+        not exist.
         """
         if self.config.lacks_primary():
             old = {"_configsvrReadRouting": 1, **command, **_ANY_MEMBER}
@@ -295,12 +297,12 @@ class RoutingTable:
         return await self._cache_primary(row)
 
     async def _cache_primary(self, row: Document) -> Target:
-        """Remember a database's primary shard."""
+        """Cache and return the primary shard named by a `config.databases` document."""
         channel = await self.shard(row["primary"])
         known = self._databases.get(row["_id"])
         if known is not None and known.routed and known.routed.database == row["version"]:
             if known.is_foreign:
-                return known  # with its lease
+                return known  # keep its lease
         target = Target(row["primary"], channel, Routed(UNSHARDED, row["version"]))
         if row["primary"] in self.engines:
             target.channel = self._foreign(row, *self.engines[row["primary"]])
@@ -311,7 +313,7 @@ class RoutingTable:
         return target
 
     async def primary(self, db: str) -> str | None:
-        """Return the name of a database's primary shard, None when it does not exist."""
+        """Return the name of a database's primary shard, or None if it does not exist."""
         target = await self.primary_target(db, create=False)
         return target.shard if target.exists and target.routed is not None else None
 
@@ -323,21 +325,21 @@ class RoutingTable:
         name = min(self._shards)
         return name, self._shards[name][1]
 
-    # -- forgetting ----------------------------------------------------------------------------
+    # -- invalidation --------------------------------------------------------------------------
 
     def forget(self, db: str) -> None:
-        """Forget where a database and its unsharded collections are."""
+        """Invalidate the placement of a database and of its collections."""
         self._databases.pop(db, None)
         prefix = f"{db}."
         for ns in [ns for ns in self._known if ns.startswith(prefix)]:
             del self._known[ns]
 
     def forget_collection(self, ns: str) -> None:
-        """Forget where a collection is; its chunks are asked for from the last version on."""
+        """Invalidate a collection's placement; its last map stays, for an incremental refresh."""
         self._known.pop(ns, None)
 
     def forget_dropped(self, name: str) -> None:
-        """Forget all about a collection, or a database with all in it, that is no more."""
+        """Discard everything cached about a dropped collection or database."""
         gone = [name]
         if "." not in name:
             self.forget(name)
@@ -349,19 +351,19 @@ class RoutingTable:
             self.sharded_views.pop(ns, None)
 
     def forget_all(self) -> None:
-        """Forget everything but the shards."""
+        """Invalidate all placements; keep the list of shards."""
         self._databases.clear()
         self._known.clear()
         self._last_maps.clear()
 
     def note_sharded_view(self, ns: str) -> None:
-        """Remember that a view stands on sharded collections: what joins it runs here."""
+        """Record a view on sharded collections, so that pipelines that join it run here."""
         if len(self.sharded_views) >= _KNOWN_MAX:
             self.sharded_views.clear()
         self.sharded_views[ns] = True
 
     def invalidate_for(self, error: Document | MongoError, ns: str) -> bool:
-        """Take note of what a shard's error says is not so (any more); False for any other."""
+        """Update the cache after a stale-routing error; return False for any other error."""
         code, extra = (
             (error.code, error.extra)
             if isinstance(error, MongoError)

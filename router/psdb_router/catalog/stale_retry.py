@@ -1,4 +1,4 @@
-"""Work that rests on where a collection is, until what is known of that holds."""
+"""The retry loop for operations that a shard rejects because their routing is stale."""
 
 from __future__ import annotations
 
@@ -14,18 +14,12 @@ ATTEMPTS_MAX: Final = 20
 
 
 async def retry_on_stale(routing: RoutingTable, ns: str, work: Callable[[], Awaitable[T]]) -> T:
-    """Do what rests on where a collection is; again, after a look, when a shard says it is stale.
+    """Run `work`; on a stale-routing error, invalidate the cached placement and run it again.
 
-    Args:
-        routing: What is forgotten when it is stale.
-        ns: The collection.
-        work: Looks where the collection is, and relies on it. Each time it has to begin anew, or
-            go on with what is left: whatever a shard found stale it has not done.
+    Each call of `work` must look up the placement of `ns` itself, and then either start over or
+    continue with the remainder: a shard does not execute a request that it rejects as stale.
 
-    Raises:
-        MongoError: Any other error; that of the last attempt when the routing does not come to
-            rest.
-
+    Raises any other error at once, and the stale-routing error after `ATTEMPTS_MAX` attempts.
     """
     attempt = 0
     while True:

@@ -1,7 +1,7 @@
-"""Which shards a query or statement is for: from filters to ranges of shard keys.
+"""Shard targeting: derives from a filter the shard key ranges, and so the shards, it can match.
 
-The bounds of a filter come from `psdb_query.bounds.index`, as for an index on the shard key
-whose paths never lead through arrays. They are a superset, so no shard is left out wrongly.
+The bounds come from `psdb_query.bounds.index`, as for a non-multikey index on the shard key. They
+are a superset of the matching keys, so no shard is wrongly left out.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ EVERYTHING: Final[list[Range]] = [(b"", b"\xff" * 8)]
 
 
 def after_prefix(prefix: bytes) -> bytes:
-    """Return the least bytes above all keys that begin with `prefix`."""
+    """Return the smallest byte string above all keys that begin with `prefix`."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes((stripped[-1] + 1,)) if stripped else b"\xff" * 8
 
@@ -40,11 +40,11 @@ _SIMPLE: Final = {"locale": "simple"}
 def shards_for(
     contexts: QueryContexts, chunk_map: ChunkMap, spec: Any, body: Document
 ) -> list[str]:
-    """Return the shards that may hold documents of a filter, at least one."""
+    """Return the shards that may hold documents matching a filter; always at least one."""
     if len(chunk_map.owners) == 1:
         return chunk_map.owners
     if type(spec) is not dict:
-        return chunk_map.owners[:1]  # which refuses it
+        return chunk_map.owners[:1]  # the shard reports the malformed filter
     key = exact_key(chunk_map.pattern, spec, body.get("collation"))
     if key is not None:
         return [chunk_map.shard_of(key)]
@@ -54,13 +54,9 @@ def shards_for(
 
 
 def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | None:
-    """Return the key that a filter names by plain equality on every field, None for any other.
+    """Return the shard key that a filter fixes by equality on every field, or None.
 
-    Args:
-        pattern: The shard key.
-        spec: The filter.
-        collation: The statement's collation document; with one, texts are not compared plainly.
-
+    Under a `collation` other than the simple one, equality on a string does not fix the key.
     """
     values: Document = {}
     for name in pattern.names:
@@ -83,12 +79,7 @@ def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | No
 def key_ranges(
     pattern: KeyPattern, spec: Document, context: CompileContext, env: Env
 ) -> list[Range]:
-    """Return the ranges of keys that documents matching a filter may have.
-
-    Raises:
-        MongoError: As compiling the filter does.
-
-    """
+    """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
     if not spec:
         return EVERYTHING
     compiled = compile_filter(spec, context)
@@ -101,7 +92,7 @@ def key_ranges(
 
 
 def _without_texts(bounds: FieldBounds) -> FieldBounds:
-    """Widen bounds that rest on comparing texts, which a collation compares otherwise."""
+    """Widen bounds that depend on string order, which a collation changes."""
     for interval in bounds.intervals:
         if type(interval.low_value) in _BY_COLLATION or type(interval.high_value) in _BY_COLLATION:
             return FieldBounds(ALL)
@@ -109,7 +100,7 @@ def _without_texts(bounds: FieldBounds) -> FieldBounds:
 
 
 def _product(pattern: KeyPattern, fields: list[FieldBounds]) -> list[Range]:
-    """Put the bounds of the fields together: points as prefixes, then one field's ranges."""
+    """Combine the fields' bounds: leading points become prefixes of the next field's ranges."""
     prefixes = [b""]
     for name, bounds in zip(pattern.names, fields, strict=True):
         intervals = bounds.intervals

@@ -1,1 +1,1 @@
-"""Change streams over the shards of a cluster."""
+"""Change streams that are merged from the streams of several shards."""

@@ -1,8 +1,9 @@
-"""One change stream over those of all shards, in the order of the tokens.
+"""Merges the change streams of all shards into one stream, in resume token order.
 
-An event is given when every other shard has passed its token: it has an event behind it, or has
-told that none below will come. A shard that has nothing to tell is told the time that others wait
-for. Its primary then writes an entry without effect, one for all who wait, whose time is behind it.
+An event is released once every other shard has passed its token, either with a later event or with
+a later `postBatchResumeToken`. An idle shard would hold the stream back, so it is sent the cluster
+time that the merge is waiting for. Its primary then writes one no-op entry with a later time, which
+serves all waiting streams.
 """
 
 from __future__ import annotations
@@ -26,15 +27,14 @@ _SILENT_SECONDS: Final = 10
 
 
 class MergedEvents:
-    """A cursor's source over the streams of all shards.
+    """A cursor source that merges the change streams of all shards.
 
     Attributes:
-        exhausted: What the stream is about is gone, and that was told.
-
+        exhausted: Whether the stream has been invalidated or closed.
     """
 
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
-        """Give events above the token `start`; `open` brings the shards' streams."""
+        """Prepare to return the events after the token `start`; `open` supplies the streams."""
         self._ports = ports
         self._returned = ports.routing.returned_databases
         self._pipeline = pipeline
@@ -46,22 +46,21 @@ class MergedEvents:
         self.exhausted = False
 
     def open(self, names: list[str], streams: list[ShardStream]) -> None:
-        """Take the streams of the shards of these names."""
         self._names, self._streams = names, streams
 
     def notify(self) -> None:
-        """Wake who waits: something has come from a shard."""
+        """Wake `wait`, because a shard has made progress."""
         self._progress.set()
 
     @property
     def resume_token(self) -> str:
-        """From where a stream goes on that has seen what this one has given."""
+        """The token from which a client that has seen all returned events can resume."""
         if self.exhausted or not self._streams:
             return self._last_token
         return max(self._last_token, min(_high_water_mark(stream) for stream in self._streams))
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` events; none when there are none yet."""
+        """Return up to `count` events, or none if no event is ready."""
         self._ports.passthrough.attach(op)
         while True:
             taken = self._take(min(count or _EVENTS_MAX, _EVENTS_MAX))
@@ -77,7 +76,7 @@ class MergedEvents:
             op.check()
 
     def _take(self, count: int) -> list[tuple[str, bytes]]:
-        """Take the next events that no other shard can be ahead of."""
+        """Remove and return the next events that no shard can still precede."""
         taken: list[tuple[str, bytes]] = []
         while len(taken) < count and not self.exhausted:
             ready = [stream for stream in self._streams if stream.events]
@@ -96,7 +95,7 @@ class MergedEvents:
         return taken
 
     def _behind(self, token: str) -> list[ShardStream]:
-        """Return the shards that may still have an event before a token."""
+        """Return the streams that may still produce an event before `token`."""
         return [
             stream
             for stream in self._streams
@@ -115,9 +114,9 @@ class MergedEvents:
                 raise stream.failure.copy()
 
     async def check_shards(self) -> None:
-        """Raise 234, after which drivers resume, when the cluster has other shards by now.
+        """Raise RetryChangeStream (234), which makes drivers resume, if the shards have changed.
 
-        Whoever is not known yet after an event was committed has later ones only.
+        A shard that is still unknown after an event was committed can only have later events.
         """
         names = [name for name, _ in await self._ports.routing.shards()]
         if names != self._names:
@@ -125,7 +124,7 @@ class MergedEvents:
         check_not_foreign(self._ports.routing, self._ports.passthrough.body["$db"], self._returned)
 
     async def _apply_pipeline(self, raws: list[bytes]) -> list[bytes]:
-        """Return events with the documents that the client asks for, through its stages."""
+        """Look up the full documents if requested, and apply the client's pipeline stages."""
         pipeline = self._pipeline
         looks_up = pipeline.wanted.full_document == "updateLookup"
         if pipeline.passes and not looks_up:
@@ -144,7 +143,7 @@ class MergedEvents:
         ]
 
     async def _look_up(self, event: Document) -> Document | None:
-        """Return the document that an update was about, on whichever shard it is now."""
+        """Return the current version of an updated document, from whichever shard owns it."""
         ns = event["ns"]
         found: Document | None = None
         async for batch in read_all(self._ports, ns["db"], ns["coll"], event["documentKey"]):
@@ -152,7 +151,7 @@ class MergedEvents:
         return found
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
-        """Return True when there may be more events, False after a time."""
+        """Wait for a shard to make progress; return False on timeout."""
         if self.exhausted or milliseconds <= 0:
             return False
         self._progress.clear()
@@ -170,9 +169,10 @@ class MergedEvents:
         return True
 
     def _advance_idle_shards(self) -> None:
-        """Tell shards that have long been silent the time, so that the resume token moves on."""
+        """Send the latest time to long-idle shards, so that the resume token advances."""
         times = [
-            resume_tokens.parse({"_data": _high_water_mark(one)}).time for one in self._streams
+            resume_tokens.parse({"_data": _high_water_mark(stream)}).time
+            for stream in self._streams
         ]
         latest = max(times, default=0)
         for stream, time in zip(self._streams, times, strict=True):
@@ -180,14 +180,13 @@ class MergedEvents:
                 stream.advance_time(latest)
 
     async def close(self) -> None:
-        """Close all shards' cursors."""
         self.exhausted = True
         streams, self._streams = self._streams, []
         await asyncio.gather(*(stream.close() for stream in streams))
 
 
 def _high_water_mark(stream: ShardStream) -> str:
-    """Return a token below which a shard has nothing more to give."""
+    """Return a token below which a shard has no more events."""
     if stream.events:
         time = resume_tokens.parse({"_data": stream.events[0][0]}).time
         return resume_tokens.high_water_mark(time)
@@ -195,18 +194,20 @@ def _high_water_mark(stream: ShardStream) -> str:
 
 
 def shards_changed_error() -> MongoError:
-    """Return the error of a stream that has to be opened again, on other shards."""
     return MongoError(
         Code.RETRY_CHANGE_STREAM, "The shards of the cluster have changed: resume the change stream"
     )
 
 
 def check_not_foreign(routing: RoutingTable, db: str, returned: dict[str, str]) -> None:
-    """Raise 280 for a stream of a database that is on another engine, or was since `returned`."""
+    """Raise ChangeStreamFatalError (280) if a watched database's events are unavailable.
+
+    That is so if the database is on another engine, or has been since `returned` was recorded.
+    """
     since = [name for name, at in routing.returned_databases.items() if returned.get(name) != at]
     for name in (*routing.foreign_databases, *since):
         if db in (name, "admin"):
             raise MongoError(
                 Code.CHANGE_STREAM_FATAL_ERROR,
-                f"database {name} has moved to another engine, whose changes this stream lacks",
+                f"database {name} has moved to another engine, so its events are unavailable",
             )

@@ -1,4 +1,4 @@
-"""The events of one shard, as the router has them."""
+"""The router's side of a change stream cursor on one shard."""
 
 from __future__ import annotations
 
@@ -22,16 +22,15 @@ _AWAIT_MS: Final = 1000
 
 
 class ShardStream:
-    """A change stream's cursor on a shard.
+    """A change stream cursor on a shard, with a buffer of the events received.
 
-    A getMore is on its way to the shard while somebody waits; what it brings is kept here.
+    A getMore is outstanding while the merged stream waits.
 
     Attributes:
-        events: What has come and was not given yet: token and BSON.
-        passed: All events below this token have come.
-        failure: What the cursor has ended with.
-        at_end: Nothing more comes: what the stream is about is gone.
-
+        events: The token and BSON of each event that has been received but not yet returned.
+        post_batch_token: All events below this token have been received.
+        failure: The error that ended the cursor, if any.
+        at_end: Whether the stream has been invalidated, so that no more events will arrive.
     """
 
     def __init__(
@@ -43,7 +42,7 @@ class ShardStream:
         body: bytes,
         on_progress: Callable[[], None],
     ) -> None:
-        """Begin with the reply to the aggregate."""
+        """Initialize the stream from `body`, the shard's reply to `aggregate`."""
         self.events: deque[tuple[str, bytes]] = deque()
         self.post_batch_token = ""
         self.failure: MongoError | None = None
@@ -67,7 +66,7 @@ class ShardStream:
         self.at_end = not self._cursor_id
 
     def prefetch(self) -> None:
-        """Have the next events sent, unless they are on their way."""
+        """Request the next events, unless a request is already outstanding."""
         if self._fetching is None and self._cursor_id:
             self._fetching = asyncio.get_running_loop().create_task(self._fetch())
 
@@ -88,7 +87,7 @@ class ShardStream:
             self._on_progress()
 
     def advance_time(self, time: int) -> None:
-        """Tell a quiet shard the time that others wait for; once for each."""
+        """Make an idle shard advance past `time`; each time is sent only once."""
         if time > self._time_sent and self._advancing is None:
             self._time_sent = time
             self._advancing = asyncio.get_running_loop().create_task(self._advance_time(time))
@@ -98,38 +97,36 @@ class ShardStream:
         try:
             await self._channel.command("admin", {"_shardsvrPassTime": 1, "time": moment})
         except MongoError:
-            self._time_sent = 0  # who still waits tells it again; if it is gone, its cursor says so
+            # Allow a retry. If the shard is down, its cursor reports the failure.
+            self._time_sent = 0
         finally:
             self._advancing = None
             self._on_progress()
 
     async def close(self) -> None:
-        """Close the shard's cursor."""
         cursor_id, self._cursor_id = self._cursor_id, 0
         tasks = [task for task in (self._fetching, self._advancing) if task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         if cursor_id:
-            with suppress(MongoError):  # it times out there
+            with suppress(MongoError):  # the shard times the cursor out
                 await self._channel.command(
                     self._db, {"killCursors": self._collection, "cursors": [Int64(cursor_id)]}
                 )
 
 
 def token_of(raw: bytes) -> str:
-    """Return the resume token of an event."""
     found = next(value for name, _kind, value in bson_codec.fields(raw) if name == "_id")
     token: str = bson_codec.decode(found)["_data"]
     return token
 
 
 def _post_batch_token(body: bytes) -> str:
-    """Return the `postBatchResumeToken` of a reply."""
     cursor = next(value for name, _kind, value in bson_codec.fields(body) if name == "cursor")
     for name, _kind, value in bson_codec.fields(cursor):
         if name == "postBatchResumeToken":
             token: str = bson_codec.decode(value)["_data"]
             return token
     decoded(body)
-    raise AssertionError("a change stream's reply says how far it is")
+    raise AssertionError("a change stream's reply has a postBatchResumeToken")

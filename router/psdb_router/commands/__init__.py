@@ -1,1 +1,1 @@
-"""Where each command goes, and the commands that the router runs itself."""
+"""The router's command table and handlers: the only layer that may use `Router`."""

@@ -1,7 +1,7 @@
-"""Commands that shards run: where each goes, and that it goes there again when that was stale.
+"""Forwards commands to shards, and retries them when the routing turns out to be stale.
 
-`forward` is the handler of every row of `psdb_router.commands.routes`. Where one shard is
-concerned, the client's bytes pass through to it and its reply comes back untouched.
+`forward` is the handler of every `Route` in `psdb_router.commands.routes`. If one shard can run the
+command, the client's bytes and the shard's reply pass through unchanged.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ ShardedHandler: TypeAlias = Callable[[Request[Router], ChunkMap], Awaitable[Any]
 
 
 async def forward(request: Request[Router]) -> Any:
-    """Run a command by its route."""
+    """Run a command according to its route."""
     if request.message.flags & MORE_TO_COME:
         request.message = acknowledged(request.message)
     router = request.node
@@ -54,22 +54,22 @@ async def forward(request: Request[Router]) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Route(Command):
-    """A row of the command table whose command a shard runs.
+    """A command table row for a command that shards run.
 
-    What it says of generic arguments is what a member's row says: they are checked here, and
-    not again by a shard in this process.
+    Its generic-argument properties must equal those of the shard's row, because a shard in this
+    process does not check the generic arguments again.
 
     Attributes:
-        by: Special treatment, None for plain forwarding.
-        sharded: What is done for a sharded collection; None: as for others.
-        creates: The database is created when it does not exist.
-        opens_cursor: The reply may open a cursor that the router must remember.
-        whole: It is about a database or the server, not about a collection.
-        defines: It changes options or indexes, which the primary shard has of moved ones too.
-        drops: Afterwards there is nothing to be known of its collection.
-        written: It is an insert, update or delete: some statements may have to be sent again.
-        straight: Where its collection is known to be unsharded, it just goes there.
-
+        custom: A handler that runs first; it returns NotImplemented to fall back to forwarding.
+        sharded: The handler for a sharded collection; if None, the primary shard runs the command.
+        creates: Whether the command creates a missing database.
+        opens_cursor: Whether the reply may open a cursor that the router must register.
+        database_level: Whether the command addresses a database or server, not a collection.
+        alters_metadata: Whether it changes options or indexes. The primary shard keeps those even
+            for a collection that has been moved.
+        drops: Whether the collection's cached placement is obsolete afterward.
+        batch_write: Whether it is an insert, update or delete, whose statements are retried singly.
+        direct: Whether it can go straight to the cached shard of an unsharded collection.
     """
 
     run: Handler | None = forward
@@ -85,7 +85,6 @@ class Route(Command):
     direct: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
-        """Derive what `forward` looks at for every command."""
         Command.__post_init__(self)
         batch_write = self.name in STATEMENT_FIELDS
         object.__setattr__(self, "batch_write", batch_write)
@@ -94,7 +93,7 @@ class Route(Command):
 
 
 async def _answer(request: Request[Router], route: Route) -> Any:
-    """Have a command answered, by its route or the route of what it turns out to stand for."""
+    """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
     reply: Any = None
     try:
         if request.generic.max_time_ms and route.name != "getMore":
@@ -116,7 +115,7 @@ async def _answer(request: Request[Router], route: Route) -> Any:
 
 
 def statement_count(kind: str, message: Message, body: Document) -> int:
-    """Return how many statements an insert, update or delete brings."""
+    """Return the number of statements in an insert, update or delete."""
     if message.sequences:
         return len(message.sequences[0][1])
     statements = body.get(STATEMENT_FIELDS[kind])
@@ -124,17 +123,17 @@ def statement_count(kind: str, message: Message, body: Document) -> int:
 
 
 def acknowledged(message: Message) -> Message:
-    """Return a write without acknowledgement as one with: what a shard says of it is needed."""
-    raw = append_fields(message.raw, b"")  # without the checksum, which covers the flags
+    """Clear `moreToCome`: the router needs the shard's reply even if the client does not."""
+    raw = append_fields(message.raw, b"")  # drop the checksum, which covers the flags
     flags = raw[_FLAGS_AT] & ~MORE_TO_COME
     raw = raw[:_FLAGS_AT] + bytes((flags,)) + raw[_FLAGS_AT + 1 :]
     return replace(message, raw=raw, flags=message.flags & ~(MORE_TO_COME | CHECKSUM_PRESENT))
 
 
 async def _with_time_limit(request: Request[Router], route: Route) -> Any:
-    """Run a command that has a time limit.
+    """Run a command that has `maxTimeMS`.
 
-    A server that answers keeps to it by itself; here it is kept for those that do not answer.
+    A responsive shard enforces the limit itself; this timeout covers shards that do not answer.
     """
     try:
         async with asyncio.timeout(request.generic.max_time_ms / 1000 + GRACE_SECONDS):
@@ -144,10 +143,10 @@ async def _with_time_limit(request: Request[Router], route: Route) -> Any:
 
 
 async def _forward_direct(request: Request[Router], route: Route) -> Any:
-    """Send a command where its unsharded collection is known to be.
+    """Forward a command to the cached shard of an unsharded collection.
 
-    None when that is not known, or not so any more: the long way has to be taken. Most commands
-    come here: a turn less on their way is worth the lines.
+    Returns None if the placement is not cached or is stale. Most commands take this path, so it
+    avoids the overhead of the retry loop in `_by_route`.
     """
     router = request.node
     message = request.message
@@ -156,7 +155,7 @@ async def _forward_direct(request: Request[Router], route: Route) -> Any:
         return None
     message.routed = target.routed
     reply = await target.channel.forward(request.connection, message)
-    assert reply is not None, "the command wants a reply"
+    assert reply is not None, "the command expects a reply"
     if reply[25:37] != NOT_OK:
         if route.opens_cursor and request.body.get("singleBatch") is not True:
             cursor = read_cursor(reply[BODY_AT:])
@@ -174,7 +173,7 @@ async def _forward_direct(request: Request[Router], route: Route) -> Any:
 
 
 async def _by_route(request: Request[Router], route: Route) -> Any:
-    """Run a command by its route; again when a shard says that the routing is stale."""
+    """Run a command through its route's handlers, retrying on stale routing."""
     router = request.node
     name = request.target if type(request.target) is str and not route.database_level else ""
 
@@ -194,7 +193,7 @@ async def _by_route(request: Request[Router], route: Route) -> Any:
 
 
 async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
-    """Send a command to the shard of its collection, or run it on those of a sharded one."""
+    """Forward a command to its collection's shard, or call the route's sharded handler."""
     router = request.node
     target = router.routing.known(request.db, name)
     if target is None:

@@ -1,8 +1,4 @@
-"""The commands that shards run: where the router sends each.
-
-A route without `by` forwards to the database's primary shard. A `by` takes care of commands
-that need more; it may return NotImplemented to let the plain forwarding go on.
-"""
+"""The table of commands that shards run, with the routing properties and handlers of each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of a router: those it runs itself, and those it sends on."""
+"""The router's command table: the commands that it runs itself and those that it forwards."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from psdb_server.commands.table import COMMON, NOT_YET
 from psdb_server.dispatch.command import CommandTable, make_table
 
 _SHARD_ONLY: Final = ("cleanupOrphaned", "replSet", "shardingState", "splitVector")
-"""A router does not know commands that begin so at all, as in MongoDB."""
+"""As in MongoDB, commands with these prefixes do not exist on a router."""
 
 ROUTER_COMMANDS: Final[CommandTable] = make_table(
     tuple(row for row in NOT_YET if not row.name.startswith(_SHARD_ONLY)),

@@ -1,8 +1,8 @@
-"""`commitTransaction` and `abortTransaction` of a router.
+"""`commitTransaction` and `abortTransaction` on a router.
 
-A transaction that has written to one shard is committed there, in one step. Before that the shards
-that it has only read from confirm that nothing of what they showed will be undone. One that has
-written to several has a coordinator: the first of them, which sees to all others.
+The read-only participants commit first, which confirms that their reads cannot be rolled back. A
+transaction that wrote to one shard then commits there in one phase. One that wrote to several uses
+two-phase commit, with the first of those shards as the coordinator.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from psdb_server.dispatch.command import Command, Request
 
 
 def _find(request: Request[Router]) -> RoutedTransaction | None:
-    """Return the transaction that is to be ended, None where this router has not served it."""
+    """Return the transaction to end, or None if this router has not served it."""
     if request.generic.autocommit is None:
         raise MongoError(
             Code.COMMAND_FAILED, f"{request.command.name} must be run within a transaction"
@@ -54,7 +54,7 @@ async def abort(request: Request[Router]) -> Any:
 
 
 async def commit(request: Request[Router]) -> Any:
-    """Commit a transaction; one that is committed already has the same answer again."""
+    """Commit a transaction; a repeated commit gets the same answer."""
     transaction = _find(request)
     if transaction is None:
         return await _recover(request)
@@ -76,7 +76,7 @@ async def commit(request: Request[Router]) -> Any:
 async def _coordinate(
     request: Request[Router], shard: str, participants: list[Document]
 ) -> Document:
-    """Have a shard see to the commit on all; without participants it tells how it has ended."""
+    """Have a shard coordinate the commit; with no participants, it only reports the outcome."""
     channel = await request.node.routing.shard(shard)
     passthrough = Passthrough.of(request)
     reply = await passthrough.run(
@@ -92,10 +92,11 @@ async def _coordinate(
 
 
 async def _recover(request: Request[Router]) -> Any:
-    """Tell how a transaction has ended that another router has served.
+    """Determine the outcome of a transaction that another router served.
 
-    That one's commit may still be on its way. Who hears "aborted" begins anew, so the shard that
-    is asked ends the transaction for good before it says that, and refuses the commit then.
+    That router's commit may still be in flight, and a client that hears "aborted" runs the
+    transaction again. The recovery shard therefore makes the abort final before it reports it, and
+    rejects a late commit.
     """
     shard = request.args.get("recoveryToken", {}).get("recoveryShardId")
     if type(shard) is not str:

@@ -30,7 +30,7 @@ _WRITES: Final = ("insert", "update")
 
 
 def may_relay(template: RequestTemplate) -> bool:
-    """Tell whether such requests leave nothing at the router: no cursor, no transaction."""
+    """Return whether a template's requests qualify: they leave no cursor or transaction here."""
     return (
         template.account is None
         and template.generic.autocommit is None
@@ -68,7 +68,7 @@ class Relay:
         self._handle = handle
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
-        """Pass a request on; None when it has to take the road."""
+        """Relay a request, or return None if it must take the ordinary path."""
         target = self._routing.known(template.db, template.target)
         if (
             type(target) is not Target
@@ -112,7 +112,7 @@ class Relay:
             return self._error_message(op.killed, message)
         finally:
             operations.end(op)
-        assert reply is not None, "the command wants a reply"
+        assert reply is not None, "the command expects a reply"
         if _needs_rerouting(reply, written=template.name in _WRITES):
             return cast("bytes", await self._handle(connection, parse(template.raw)))
         if template.name in _WRITES:

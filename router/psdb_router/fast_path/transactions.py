@@ -1,4 +1,4 @@
-"""A router's books of transactions that take the express lane of a shard in its process."""
+"""Fast path for transactions on a shard in the router's own process."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class TransactionFastPath:
         template: RequestTemplate,
         connection: Connection,
     ) -> Answer:
-        """Pass on a write that begins a transaction, or goes to a shard that has it."""
+        """Run a write that starts a transaction or goes to an existing participant."""
         lsid, number, latest = template.lsid, template.txn_number, self._transactions.latest
         if lsid is None or number is None:
             return None
@@ -61,7 +61,7 @@ class TransactionFastPath:
         return bytes(with_recovery_token(reply, transaction))
 
     def commit(self, template: RequestTemplate, connection: Connection) -> Answer:
-        """Pass on the commit of a transaction of one shard."""
+        """Commit a transaction that has a single participant."""
         transaction = self._active_transaction(template)
         if transaction is None or len(transaction.participants) != 1:
             return None

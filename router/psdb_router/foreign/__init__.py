@@ -1,1 +1,1 @@
-"""Databases on shards of another engine; `psdb_configsvr.foreign` moves them there and back."""
+"""Access to databases on shards that run another engine (moved by `psdb_configsvr.foreign`)."""

@@ -1,8 +1,8 @@
-"""The way to one database on another engine.
+"""The channel to a database that lives on another engine, guarded by a lease.
 
-That engine checks no versions, so the router holds a lease on the database's row (see
-`psdb_configsvr.foreign.leases`). A write begins under a lease and is acknowledged under one; a read
-is answered when the row is known to have been the same at its end.
+That engine does not check database versions, so the router holds a lease on the database's catalog
+entry (see `psdb_configsvr.foreign.leases`). A write both starts and is acknowledged under a lease.
+A read is answered only if the entry is known to have been unchanged when the read finished.
 """
 
 from __future__ import annotations
@@ -33,7 +33,16 @@ _SESSIONS_MAX: Final = 100_000
 
 
 class ForeignDatabase(StandaloneServer):
-    """A `Shard` for the commands on one database, as long as its row is this one."""
+    """A `Shard` for one database on another engine, valid while its catalog entry is unchanged.
+
+    Args:
+        row: The database's document in `config.databases`.
+        engine: The description of the engine's capabilities.
+        channel: The channel to the engine.
+        reply_times: Returns the encoded `$clusterTime` and `operationTime` of a reply.
+        last_writes: The last `txnNumber` that each session has sent to an engine without retryable
+            writes. All foreign databases of a router share it.
+    """
 
     def __init__(
         self,
@@ -57,7 +66,6 @@ class ForeignDatabase(StandaloneServer):
         self._begin_until = self._end_until = float("-inf")
 
     async def forward(self, connection: Connection, message: Message) -> bytes:
-        """Run a client's command there."""
         body = message.decoded or bson_codec.decode(message.body)
         try:
             elements = await self._run(connection, body, message.sequences)
@@ -68,22 +76,21 @@ class ForeignDatabase(StandaloneServer):
         return build_op_msg(message.request_id, message.request_id, raw)
 
     async def command(self, db: str, command: Document) -> Document:
-        """Run a command of the router's own."""
         elements = await self._run(LocalConnection(0), {**command, "$db": db}, [])
         return decoded(replies.close_body(elements))
 
     def pools(self) -> list[ConnectionPool]:
-        """Return none: the connections are those of the engine's shard."""
+        """Return no pools: the connections belong to the engine's channel."""
         return []
 
     async def close(self) -> None:
-        """Do nothing, for the same reason."""
+        """Do nothing: the connections belong to the engine's channel."""
 
     async def _run(
         self, connection: Connection, body: Document, sequences: list[tuple[str, list[bytes]]]
     ) -> bytes:
         if "autocommit" in body or "fromRouter" in body:
-            await self._lease(begun=False)  # it may be back
+            await self._lease(begun=False)  # raises if the database has moved back
             feature = "transactions" if "autocommit" in body else "pipelines over several databases"
             raise MongoError(
                 Code.COMMAND_NOT_SUPPORTED,
@@ -105,7 +112,7 @@ class ForeignDatabase(StandaloneServer):
                 await asyncio.sleep(_HELD_SECONDS)
             self._refuse_retry(body)
             reply = await self._write(connection, message)
-        assert reply is not None, "the command wants a reply"
+        assert reply is not None, "the command expects a reply"
         return plain.reply_elements(parse(reply).body, self._mask)
 
     async def _confirm(self, body: Document) -> None:
@@ -118,7 +125,7 @@ class ForeignDatabase(StandaloneServer):
             raise
 
     def _refuse_retry(self, body: Document) -> None:
-        """Raise 217 for a write that is sent again to an engine which would do it again."""
+        """Raise IncompleteTransactionHistory (217) for a retry that the engine would repeat."""
         if "txnNumber" not in body or "stmtIds" in body or self._engine["replicaSet"]:
             return
         sent, session = self._last_writes, bytes(body["lsid"]["id"])
@@ -126,7 +133,7 @@ class ForeignDatabase(StandaloneServer):
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
                 f"shard {self._row['primary']} has no retryable writes: the first attempt at this "
-                "write may have had its effect",
+                "write may have taken effect",
             )
         sent.pop(session, None)
         sent[session] = body["txnNumber"]
@@ -144,18 +151,21 @@ class ForeignDatabase(StandaloneServer):
                 return reply
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS,
-            f"database {self._row['_id']} may have moved during this write: its effect is unknown",
+            f"database {self._row['_id']} may have moved during this write: the outcome is unknown",
         )
 
     async def _renew(self) -> None:
-        """Keep a move waiting for as long as a write runs."""
+        """Renew the lease while a write runs, which delays any move of the database."""
         while True:
             await asyncio.sleep(_RENEW_SECONDS)
             with suppress(MongoError):
                 await self._lease(begun=True)
 
     async def _lease(self, *, begun: bool) -> bool:
-        """Ask for a lease, for new writes or those that have begun; StaleDbVersion after a move."""
+        """Request a lease for new writes, or for running ones if `begun`; return if granted.
+
+        Raises StaleDbVersion (249) if the database has moved.
+        """
         requested_at = self._now()
         reply = await self._config.command(
             "admin",
@@ -163,6 +173,6 @@ class ForeignDatabase(StandaloneServer):
         )
         if reply["seconds"]:
             self._end_until = max(self._end_until, requested_at + reply["seconds"])
-            if not begun:  # a write that begins last has time to ask for more
+            if not begun:  # leave the last write time to renew the lease
                 self._begin_until = requested_at + reply["seconds"] / 2
         return bool(reply["seconds"])

@@ -1,4 +1,4 @@
-"""Messages as any client sends them, and another engine's replies in the shape of a shard's."""
+"""Translates commands for another engine, and that engine's replies into a shard's format."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _ENGINE_FIELDS: Final = frozenset(
 
 
 def command_for(body: Document, engine: Document, mask: int) -> Document:
-    """Return a command without what only this cluster, or not this engine, understands."""
+    """Return a command without the fields that are internal or that the engine lacks."""
     command = {name: value for name, value in body.items() if name not in _CLUSTER_FIELDS}
     if not engine["replicaSet"]:
         command.pop("txnNumber", None)
@@ -37,7 +37,7 @@ def command_for(body: Document, engine: Document, mask: int) -> Document:
             del command["lsid"]
     concern = dict(command.pop("readConcern", None) or {})
     if concern.pop("afterClusterTime", None) is not None:
-        # Its clock is another one. Its primary has all that the client has seen.
+        # The engine has its own clock, but its primary has everything the client has seen.
         command.pop("$readPreference", None)
     if concern:
         command["readConcern"] = concern
@@ -49,9 +49,10 @@ def command_for(body: Document, engine: Document, mask: int) -> Document:
 
 
 def reply_elements(body: bytes, mask: int) -> bytes:
-    """Return a reply's elements: `ok: 0` or the cursor first, and none of the engine's times.
+    """Return a reply's elements with `ok: 0` or the cursor first, and without the engine's times.
 
-    An engine may count its cursors from 1. Under the mask they differ from all others here.
+    An engine may number its cursors from 1, so cursor ids are XORed with `mask` to keep them
+    unique.
     """
     elements = _elements(body)
     cursor = elements.pop("cursor", None)

@@ -1,7 +1,8 @@
-"""Pipelines over several shards, and pipelines that touch collections of other shards.
+"""Executes an aggregation pipeline that spans shards, or that uses collections on other shards.
 
-The shards run the beginning, each on what it owns; the router merges and runs the rest, with
-other collections read and written through the router's own routes. Shards never route.
+Each shard runs the first part of the pipeline on the documents it owns. The router merges the
+results and runs the rest, reading and writing other collections through its own routing. Shards
+never route requests.
 """
 
 from __future__ import annotations
@@ -47,11 +48,12 @@ _BATCH_DOCUMENTS: Final = 1000
 
 
 class RouterPorts(RowPorts):
-    """What a pipeline over shards may use besides: other collections, scripts, spill files.
+    """The `PipelinePorts` of a pipeline on the router: other collections, scripts, spill files.
 
     Attributes:
-        passthrough: Of the client's command; it knows the operation that runs the pipeline now.
-
+        passthrough: Sends the subrequests of the client's command.
+        memory_bytes: The memory limit of a blocking stage.
+        scripts: The JavaScript engine, if the router's part of the pipeline calls it.
     """
 
     def __init__(
@@ -75,27 +77,24 @@ class RouterPorts(RowPorts):
 
     @property
     def op(self) -> Operation:
-        """The operation that runs the pipeline now: the aggregate, then each getMore."""
+        """The operation that currently runs the pipeline: the aggregate, then each getMore."""
         return self.passthrough.op
 
     async def checkpoint(self, documents: int) -> None:
-        """Count work; see `Operation.checkpoint`."""
         await self.op.checkpoint(documents)
 
     async def apply(self, work: Callable[[], T]) -> T:
-        """Do work that calls scripts on the script thread."""
+        """Run `work` on the script thread if the pipeline calls JavaScript."""
         if self.scripts is None:
             return work()
         return await self.scripts.run(self.op, work)
 
     def spill(self) -> SpillFile:
-        """Open temporary storage."""
         from psdb_server.execution.spill import Spill
 
         return Spill(self._disk, self._disk.open_nameless())
 
     def foreign(self, database: str, collection: str) -> ForeignSource:
-        """Open another collection or view."""
         return RouterForeign(self, database, collection)
 
     def matching(
@@ -105,24 +104,20 @@ class RouterPorts(RowPorts):
         spec: Document,
         env: Env,  # noqa: ARG002
     ) -> AsyncIterator[Batch]:
-        """Read what a filter matches of a collection."""
         return read_all(self, database, collection, spec)
 
     async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:
-        """Replace a collection."""
         await self._output.out(target, batches)
 
     async def merge_key(self, target: Any) -> Any:
-        """Find by what documents are the same."""
         return await self._output.merge_key(target)
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
-        """Write a batch into a collection."""
         return await self._output.merge(target, key, batch, env)
 
 
 class RouterForeign:
-    """Another collection, as `$lookup` on the router reads it: over the shards."""
+    """The `ForeignSource` through which `$lookup` and similar stages read from the shards."""
 
     def __init__(self, ports: RouterPorts, db: str, name: str) -> None:
         self._ports = ports
@@ -130,7 +125,7 @@ class RouterForeign:
         self._name = name
 
     async def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline over it; a leading match without variables is left to the shards."""
+        """Run a pipeline on the collection; push down a leading `$match` without variables."""
         leading = pipeline.leading()
         is_text = leading.match is not None and leading.match.is_text
         if is_text or any(stage.name == "$geoNear" for stage in pipeline.stages):
@@ -145,7 +140,7 @@ class RouterForeign:
             yield batch
 
     def _search(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline whose beginning needs the shards' indexes, as one of its own."""
+        """Run a `$text` or `$geoNear` pipeline as a separate aggregate: it needs the indexes."""
         let = {
             name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
             for name in sorted(pipeline.context.expressions.variables)
@@ -164,7 +159,7 @@ class RouterForeign:
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> Batch | None:
-        """Fetch by equality on the shards; None where they have no index for it."""
+        """Fetch documents by equality on the shards; return None if no index supports that."""
         specs = await self._ports.indexes.of(self._db, self._name)
         if not any(_serves(spec, path, collation) for spec in specs):
             return None
@@ -175,7 +170,7 @@ class RouterForeign:
 
 
 def _serves(spec: Document, path: str, collation: Collation | None) -> bool:
-    """Tell whether an index finds all documents by equality of a path."""
+    """Return whether an index can find every document by equality on `path`."""
     first = next(iter(spec["key"].items()))
     if first[0] != path or first[1] not in (1, -1):
         return False
@@ -190,10 +185,10 @@ def _has_variables(spec: Any) -> bool:
 
 
 async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> AsyncIterator[Batch]:
-    """Read what a filter matches of a collection, wherever it is."""
+    """Read the documents that match a filter from a collection or view, on any shards."""
     passthrough = ports.passthrough
     command: Document = {"find": name, "filter": spec, **passthrough.for_read()}
-    # The pipeline's own, whatever the collection's default is.
+    # The pipeline's collation overrides the collection's default.
     command["collation"] = passthrough.body.get("collation", {"locale": "simple"})
     try:
         streams = await ports.op.wait(_open_anywhere(ports, db, name, command))
@@ -214,7 +209,7 @@ async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> As
 async def _open_anywhere(
     ports: RouterPorts, db: str, name: str, command: Document
 ) -> list[ShardCursor]:
-    """Open a find on all shards that have to do with it."""
+    """Open a `find` cursor on every shard that the filter targets."""
 
     async def attempt() -> list[ShardCursor]:
         placement = await ports.routing.find(db, name)
@@ -234,7 +229,7 @@ async def _open_anywhere(
 async def _read_view(
     ports: RouterPorts, db: str, name: str, view: Document, spec: Document
 ) -> AsyncIterator[Batch]:
-    """Read what a filter matches of a view over sharded collections: run its pipeline here."""
+    """Read the matching documents of a view on sharded collections by running its pipeline."""
     passthrough = ports.passthrough
     given, default = passthrough.body.get("collation"), view.get("collation")
     if (Compiled.parse(given) if given else None) != (Compiled.parse(default) if default else None):
@@ -254,7 +249,7 @@ async def _read_view(
 
 
 async def run_pipeline(ports: RouterPorts, body: Document) -> AsyncIterator[Batch]:
-    """Run the pipeline of an aggregate over whatever shards it takes."""
+    """Run the pipeline of an `aggregate` command body on the shards that it targets."""
     db, name = body["$db"], body["aggregate"]
     context, env = ports.contexts.for_command(body, ports.op)
     compiled = compile_pipeline(body["pipeline"], context, database=db, collection=name)
@@ -269,7 +264,7 @@ async def run_pipeline(ports: RouterPorts, body: Document) -> AsyncIterator[Batc
 
 
 async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator[Batch]:
-    """Give a stream's documents in batches."""
+    """Yield the decoded batches of a shard cursor, prefetching the next one."""
     while True:
         if not stream.batch and not stream.at_end:
             await ports.op.wait(stream.fill())
@@ -282,14 +277,13 @@ async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator
 
 
 class RoutedSource(BatchSource):
-    """A cursor's source over a pipeline on the router; its work is that of who fetches."""
+    """A cursor source over a pipeline on the router; the fetching operation owns the work."""
 
     def __init__(self, ports: RouterPorts, batches: AsyncIterator[Batch]) -> None:
         super().__init__(_encoded(ports, batches))
         self._ports = ports
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents."""
         self._ports.passthrough.attach(op)
         return await super().fetch(op, count)
 
@@ -314,7 +308,7 @@ async def open_pipeline(
     split: SplitPipeline,
     env: Env,
 ) -> AsyncIterator[Batch]:
-    """Open the shards' part and put the router's part behind it."""
+    """Open cursors for the shards' part of a pipeline and feed them to the merging part."""
     run = Run(
         ports,
         env,
@@ -323,7 +317,7 @@ async def open_pipeline(
         scripted=ports.scripts is not None,
     )
     if type(body["aggregate"]) is not str:
-        return split.merger.run(_no_batches(), run)  # such as $documents
+        return split.merger.run(_no_batches(), run)  # a collectionless pipeline, such as $documents
     command: Document = {
         "aggregate": body["aggregate"],
         "pipeline": split.shard_pipeline,

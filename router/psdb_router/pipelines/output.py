@@ -1,4 +1,4 @@
-"""What `$out` and `$merge` write when a pipeline runs on the router."""
+"""The writes of `$out` and `$merge` for a pipeline that runs on the router."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class PipelineOutput:
                 existing = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
                 specs = [
                     {"collation": SIMPLE, **spec} for spec in specs if spec["name"] not in existing
-                ]  # what is listed without a collation must not take over the collection's
+                ]  # an index listed without a collation must not inherit the collection's
                 if specs:
                     await primary.channel.command(db, {"createIndexes": name, "indexes": specs})
             async for batch in batches:
@@ -98,7 +98,7 @@ class PipelineOutput:
         return await WriteBatch(self._writer, passthrough, db, name, options).all(writes)
 
     async def merge_key(self, target: MergeTarget) -> MergeKey:
-        """Find by what documents are the same; there has to be a unique index for it."""
+        """Return the fields that identify a document. They must have a unique index."""
         db, name, on = target.database, target.collection, target.on
         placement = await self._routing.find(db, name, create=True)
         names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
@@ -119,7 +119,7 @@ class PipelineOutput:
     async def merge(
         self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
     ) -> MongoError | None:
-        """Write a batch into the target as `$merge` says; return the first error of a statement."""
+        """Apply `$merge` to a batch; return the first statement's error, if any."""
         failed: MongoError | None = None
         statements = target.statements(batch, env, key)
         for at in range(0, len(statements), _BATCH_DOCUMENTS):
@@ -132,7 +132,7 @@ class PipelineOutput:
     async def _merge_part(
         self, target: MergeTarget, statements: list[MergeStatement]
     ) -> MongoError | None:
-        """Write some documents, all of them though one may fail."""
+        """Write statements unordered, so that one failure does not stop the others."""
         collation = SIMPLE if target.collation is None else target.collation.document()
         if statements[0].kind == "insert":
             writes = _inserts([statement.document for statement in statements])
@@ -161,7 +161,7 @@ def _inserts(batch: list[Document]) -> list[Write]:
 
 
 def _update(statement: MergeStatement, collation: Document) -> Document:
-    """Return a statement as an update command has it."""
+    """Return a `$merge` statement in the format of the `update` command."""
     spec: Document = {
         "q": statement.filter,
         "u": statement.update,

@@ -1,4 +1,4 @@
-"""Pipelines that run on the router, over documents gathered from the shards."""
+"""Runs a pipeline on the router over a list of rows in memory, such as those of `$currentOp`."""
 
 from __future__ import annotations
 
@@ -18,20 +18,19 @@ T = TypeVar("T")
 
 
 class RowPorts:
-    """What a pipeline over rows may use on the router: neither collections nor disk."""
+    """`PipelinePorts` without collections or disk; stages that need either are rejected."""
 
     def __init__(self, random: Random) -> None:
         self._random = random
 
     async def checkpoint(self, documents: int) -> None:
-        """Nothing to yield for: the documents are few."""
+        """Do not yield, because there are few rows."""
 
     async def apply(self, work: Callable[[], T]) -> T:
-        """Do work that may call scripts; the router's own pipelines call none yet."""
+        """Run `work` directly, because these pipelines have no JavaScript engine."""
         return work()
 
     def foreign(self, database: str, collection: str) -> ForeignSource:
-        """Refuse other collections."""
         raise _refused(f"reading {database}.{collection}")
 
     def source(
@@ -41,19 +40,15 @@ class RowPorts:
         database: str,  # noqa: ARG002
         collection: str | None,  # noqa: ARG002
     ) -> AsyncIterator[Batch]:
-        """Refuse stages that read a server."""
         raise _refused(name)
 
     def geo_key(self, database: str, collection: str, key: str | None) -> str:  # noqa: ARG002
-        """Refuse `$geoNear`."""
         raise _refused("$geoNear")
 
     async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:  # noqa: ARG002
-        """Refuse `$out`."""
         raise _refused("$out")
 
     async def merge_key(self, target: Any) -> Any:  # noqa: ARG002
-        """Refuse `$merge`."""
         raise _refused("$merge")
 
     async def merge(
@@ -63,19 +58,15 @@ class RowPorts:
         batch: Batch,  # noqa: ARG002
         env: Env,  # noqa: ARG002
     ) -> MongoError | None:
-        """Refuse `$merge`."""
         raise _refused("$merge")
 
     def spill(self) -> SpillFile:
-        """Refuse temporary storage."""
         raise _refused("spilling to disk")
 
     def random(self) -> float:
-        """Return a float in [0, 1)."""
         return self._random.random()
 
     def new_object_id(self) -> ObjectId:
-        """Make an ObjectId."""
         return self._random.object_id()
 
 
@@ -86,7 +77,6 @@ def _refused(feature: str) -> MongoError:
 
 
 async def run_over_rows(random: Random, pipeline: Pipeline, rows: Batch, env: Env) -> Batch:
-    """Run a pipeline over rows and return what comes out."""
     result: Batch = []
     async for batch in pipeline.run(_once(rows), Run(RowPorts(random), env)):
         result += batch

@@ -1,1 +1,1 @@
-"""Reads over several shards: merged cursors, pipelines in two halves."""
+"""Scatter-gather reads: merged cursors, their batches, and merged explain output."""

@@ -26,9 +26,9 @@ async def first_batch(
     single: bool = False,
     interrupt: Callable[[], Awaitable[None]] | None = None,
 ) -> RawReply:
-    """Answer with a source's first batch; leave a cursor for the rest.
+    """Return a source's first batch, and register a cursor if documents remain.
 
-    `interrupt` ends what a fetch from the source waits for, when the cursor is killed.
+    `interrupt` is called when the cursor is killed, to end a fetch that is waiting.
     """
     op = request.op
     cursor = Cursor(0, ns, source, op.lsid)
@@ -57,17 +57,17 @@ async def first_batch(
 
 
 def snapshot_time(op: Operation) -> Timestamp | None:
-    """Return the moment that a snapshot read tells."""
+    """Return the `atClusterTime` of a snapshot read, or None for any other read."""
     return None if op.snapshot is None else op.snapshot.time
 
 
 def _is_partial(source: Source) -> bool:
-    """Tell whether a cursor has left out shards that could not be reached."""
+    """Return whether a cursor has skipped unreachable shards."""
     return isinstance(source, MergedSource) and source.missing
 
 
 async def next_batch(cursors: Cursors, request: Request) -> RawReply:
-    """Return the next batch of a merged cursor."""
+    """Answer a getMore on a merged cursor."""
     body, op = request.body, request.op
     op.ns = ns = f"{request.db}.{body.get('collection')}"
     size = at_least(0, body.get("batchSize") or 0, "getMore.batchSize")

@@ -1,4 +1,4 @@
-"""Explain output as a mongos gives it: the shard's plan inside a SINGLE_SHARD stage."""
+"""Formats explain output as mongos does: the shards' plans under a SINGLE_SHARD or merge stage."""
 
 from __future__ import annotations
 
@@ -9,14 +9,7 @@ _TIMES = ("$clusterTime", "operationTime", "ok")
 
 
 def single_shard_explain(document: Document, shard: str, host: str) -> Document:
-    """Wrap a shard's explain reply.
-
-    Args:
-        document: The shard's reply.
-        shard: The shard's name.
-        host: The router's `host:port`.
-
-    """
+    """Wrap one shard's explain reply; `host` is the router's `host:port`."""
     document = {name: value for name, value in document.items() if name not in _TIMES}
     planner = document.get("queryPlanner")
     if planner is None:
@@ -70,14 +63,13 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
 def merged(
     parts: dict[str, Document], hosts: dict[str, str], host: str, command: Document
 ) -> Document:
-    """Put the shards' explain replies together.
+    """Combine the explain replies of several shards.
 
     Args:
         parts: The replies by shard.
-        hosts: The shards' connection strings.
+        hosts: The connection strings by shard.
         host: The router's `host:port`.
-        command: What is explained.
-
+        command: The explained command.
     """
     many = len(parts) > 1
     stage = "SINGLE_SHARD"

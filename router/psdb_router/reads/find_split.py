@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def split_find(
     contexts: QueryContexts, passthrough: Passthrough
 ) -> tuple[Key | None, Any, Document]:
-    """Return the merge's key, the final projection, and the command for each shard."""
+    """Return the merge sort key, the projection to apply after the merge, and the shard command."""
     body = passthrough.body
     context, env = contexts.for_command(body)
     command = passthrough.command_fields("skip", "limit", "singleBatch") | passthrough.for_read()
@@ -46,7 +46,7 @@ def split_find(
         from psdb_query.filters import compile_filter
         from psdb_query.projection import compile_projection
 
-        del command["projection"]  # it may take away what the order rests on
+        del command["projection"]  # it may remove fields that the merge sorts by
         matcher = compile_filter(body.get("filter", {}), context)
         projection = compile_projection(body["projection"], context, matcher)
         if {"geoNearDistance", "geoNearPoint"} & projection.needs_meta:
@@ -55,14 +55,14 @@ def split_find(
             _without_score(document), _scored(document, env, near)
         )
     if key is not None and asks_for_score((sort, body.get("projection"))):
-        # The shards know the scores: they come along as a field that nobody sees.
+        # Only the shards can compute text scores, so they return them in a hidden field.
         command["projection"] = {SCORE_FIELD: {"$meta": "textScore"}}
         shape = shape or _without_score
     return key, shape, command
 
 
 def _scored(document: Document, env: Env, near: Near | None = None) -> Env:
-    """Return an environment with a shard's score of a document, or its distance from a point."""
+    """Return `env` with a document's text score or its distance as metadata."""
     if near is not None:
         return {**env, META: near.meta(document)}
     if SCORE_FIELD not in document:
@@ -77,7 +77,7 @@ def _without_score(document: Document) -> Document:
 
 
 def _near_key(spec: Document, context: CompileContext) -> Key | None:
-    """Return the distance of a `$near`, by which its documents are merged."""
+    """Return the merge key of a `$near` query, which is the distance, or None."""
     if not any("near" in str(value) for value in spec.values()):
         return None
     from psdb_query.filters import compile_filter

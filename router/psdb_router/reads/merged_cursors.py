@@ -1,8 +1,8 @@
-"""One cursor over the cursors of several shards.
+"""Merges the cursors of several shards into one, sorted or in arrival order.
 
-All of them are opened under one version of the routing before anything is returned; a shard
-that says it is stale ends all, and the operation begins anew. Then the next batch of each is
-asked for while the last one is given out.
+All shard cursors are opened under one routing version before any document is returned. If one shard
+rejects that version as stale, all cursors are closed and the operation starts over. The next batch
+of each cursor is prefetched while the previous one is returned.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from psdb_server.dispatch.operations import Operation
 
 Key = Callable[[Document], Any]
 _GROWTH: Final = 8
-"""What is read ahead grows with what was read, so a cursor that is left open holds little."""
+"""Read-ahead grows with the number of documents read, so an abandoned cursor holds little."""
 _UNREACHABLE: Final = frozenset(
     {
         int(Code.HOST_UNREACHABLE),
@@ -40,7 +40,7 @@ _UNREACHABLE: Final = frozenset(
 
 
 class ShardCursor:
-    """The documents of one shard's cursor."""
+    """A cursor on one shard, with a buffer of the documents received."""
 
     def __init__(
         self,
@@ -62,11 +62,10 @@ class ShardCursor:
 
     @property
     def at_end(self) -> bool:
-        """Nothing is left."""
         return not self.batch and not self.cursor_id
 
     def prefetch(self) -> None:
-        """Have the next batch sent, if there is one and it was not asked for."""
+        """Request the next batch, unless the cursor is exhausted or a request is outstanding."""
         if self.cursor_id and self._next is None:
             command: Document = {
                 "getMore": Int64(self.cursor_id),
@@ -78,7 +77,7 @@ class ShardCursor:
             self._next = asyncio.get_running_loop().create_task(work)
 
     async def fill(self) -> None:
-        """Wait until a document is there, or the end."""
+        """Wait until a document is buffered or the cursor is exhausted."""
         while not self.batch and self.cursor_id:
             self.prefetch()
             request = self._next
@@ -86,12 +85,12 @@ class ShardCursor:
             try:
                 body = await asyncio.shield(request)
             except asyncio.CancelledError:
-                request.cancel()  # nobody wants the batch any more: the shard shall stop
+                request.cancel()  # the batch is no longer needed, so stop the shard
                 raise
             finally:
                 if request.done() and self._next is request:
                     self._next = None
-                del request  # it keeps its error, whose traceback refers to this frame
+                del request  # break the cycle task -> error -> traceback -> this frame
             try:
                 self.cursor_id, batch = read_batch(body)
             except MongoError:
@@ -101,10 +100,10 @@ class ShardCursor:
             self._received += len(batch)
 
     async def close(self) -> None:
-        """Close the shard's cursor, which ends a getMore that is under way there."""
+        """Kill the shard's cursor, which also ends an outstanding getMore."""
         cursor_id, self.cursor_id = self.cursor_id, 0
         if cursor_id:
-            with suppress(MongoError):  # it times out there
+            with suppress(MongoError):  # the shard times the cursor out
                 await self._channel.command(
                     self._db, {"killCursors": self._collection, "cursors": [Int64(cursor_id)]}
                 )
@@ -123,18 +122,15 @@ async def open_shard_cursors(
     *,
     partial: bool = False,
 ) -> tuple[list[ShardCursor], bool]:
-    """Open a cursor on each target; all or none.
+    """Open a cursor on every target, or on none if one fails.
 
     Args:
-        passthrough: Of the client's command.
-        db: The database.
-        command: A find or aggregate.
-        targets: Ways to the shards and what the requests rely on.
-        partial: Leave out shards that cannot be reached.
+        command: A `find` or `aggregate`.
+        targets: The channel of each shard, with the versions to attach.
+        partial: Skip unreachable shards (`allowPartialResults`).
 
     Returns:
-        The streams in order of the targets, and whether some were left out.
-
+        The cursors in the order of the targets, and whether any shard was skipped.
     """
     loop = asyncio.get_running_loop()
     requests = [
@@ -156,7 +152,7 @@ async def open_shard_cursors(
         try:
             raise next(error for error in errors if error not in missing)
         finally:
-            del requests, bodies, errors, missing  # its traceback refers to this frame
+            del requests, bodies, errors, missing  # the traceback refers to this frame
     return streams, bool(missing)
 
 
@@ -171,7 +167,7 @@ def _streams(
     targets: list[tuple[Shard, Routed | None]],
     bodies: list[bytes | BaseException],
 ) -> tuple[list[ShardCursor], list[BaseException]]:
-    """Return the streams of the replies that are cursors, and the errors of the others."""
+    """Return a cursor for each successful reply, and the errors of the other replies."""
     name = next(iter(command.values()))
     collection = name if type(name) is str else "$cmd.aggregate"
     streams: list[ShardCursor] = []
@@ -189,19 +185,17 @@ def _streams(
 
 
 class MergedSource:
-    """A cursor's source over several streams.
+    """A cursor source that merges several shard cursors.
 
     Args:
-        streams: Those of the shards.
-        key: Gives the sort key of a document; None for any order.
-        skip: Documents to leave out first.
-        limit: Documents to give at most; 0 for all.
-        shape: What is made of each document at the end, None for nothing.
-        partial: Leave out shards that cannot be reached (any more).
+        key: Returns a document's sort key; None for any order.
+        skip: The number of documents to skip.
+        limit: The maximum number of documents to return; 0 for no limit.
+        shape: The projection to apply after the merge, if any.
+        partial: Skip shards that are or become unreachable.
 
     Attributes:
-        missing: Some were left out.
-
+        missing: Whether a shard has been skipped.
     """
 
     def __init__(
@@ -225,7 +219,7 @@ class MergedSource:
         self.exhausted = False
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents, fewer when they are many bytes."""
+        """Return up to `count` documents, within the size limit of a reply."""
         for stream in self._streams:
             stream.passthrough.attach(op)
         found: list[bytes] = []
@@ -279,7 +273,7 @@ class MergedSource:
             heapq.heappush(self._heap, (self._key(bson_codec.decode(raw)), number, raw))
 
     async def _any(self) -> bytes | None:
-        """Return a document of the first stream that has one; wait when none has."""
+        """Return a document from the first cursor that has one; wait if none has."""
         open_shard_cursors = [stream for stream in self._streams if not stream.at_end]
         for stream in open_shard_cursors:
             if stream.batch:
@@ -302,7 +296,6 @@ class MergedSource:
             self.missing = True
 
     async def close(self) -> None:
-        """Close all cursors."""
         self.exhausted = True
         for stream in self._streams:
             await stream.close()

@@ -1,1 +1,1 @@
-"""The way to shards and config servers: topology, server selection, requests."""
+"""Channels to shards and config servers: monitoring, server selection, pools and retries."""

@@ -1,4 +1,4 @@
-"""Reading the replies of shards raw, and the router that a request has reached."""
+"""Helpers for the raw wire messages that the router exchanges with shards."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from psdb_world.hybrid_clock import HybridClock
 
 NOT_OK: Final = b"\x01ok\x00\0\0\0\0\0\0\0\0"
 STATEMENT_FIELDS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
-"""Where the write commands have their statements."""
+"""The field that holds the statements of each write command."""
 _TIMES: Final = ("$clusterTime", "operationTime")
 
 
 def as_forwarded(message: Message) -> bytes:
-    """Return a client's message as a shard gets it: with what it relies on behind its fields."""
+    """Return a client's message with the routing versions and the session's owner appended."""
     extra = b"" if message.routed is None else message.routed.elements
     if message.own is not None:
         extra += bson_codec.encode(message.own)[4:-1]
@@ -34,27 +34,22 @@ def observe_cluster_time(clock: HybridClock, reply: bytes) -> None:
 
 
 def is_error(body: bytes) -> bool:
-    """Tell whether a reply's body is an error, which begins with `ok: 0`."""
+    """Return whether a reply body is an error, which always begins with `ok: 0`."""
     return body[4:16] == NOT_OK
 
 
 def decoded(body: bytes) -> Document:
-    """Decode a reply's body; raise the error it tells of."""
+    """Decode a reply body; raise its error if it is one."""
     return raise_for(bson_codec.decode(body))
 
 
 def without_times(document: Document) -> Document:
-    """Return a reply without `ok` and the cluster's times."""
+    """Return a reply without `ok`, `$clusterTime` and `operationTime`."""
     return {name: value for name, value in document.items() if name not in ("ok", *_TIMES)}
 
 
 def read_batch(body: bytes) -> tuple[int, list[bytes]]:
-    """Return cursor id and raw documents of a cursor's reply.
-
-    Raises:
-        MongoError: The error of a reply that is not ok.
-
-    """
+    """Return the cursor id and raw documents of a reply body; raise its error if it is one."""
     if is_error(body):
         raise error_of(bson_codec.decode(body))
     cursor = next((value for name, _, value in bson_codec.fields(body) if name == "cursor"), None)

@@ -1,7 +1,8 @@
-"""Which of the router's requests get through where the connections to a server are taken.
+"""Connection pool priorities of the router's requests.
 
-A server may hold up everything but what frees it: `fsyncUnlock`, `killOp`, the end of a
-transaction. And cursors that wait for news may be as many as there are clients.
+When a server blocks ordinary requests they can fill the pool, yet the commands that unblock it
+(`fsyncUnlock`, `killOp`, a commit or abort) must still get a connection. Long-polling cursors form
+a class of their own, because there can be one per client.
 """
 
 from __future__ import annotations
@@ -46,20 +47,19 @@ _CURSORS_MAX: Final = 100_000
 
 
 class RequestPriorities:
-    """Tells the lane of each request to a server; remembers which cursors wait for news."""
+    """Assigns a priority to each request to a server, and tracks the long-polling cursors."""
 
     def __init__(self) -> None:
         self._long_polls: dict[int, None] = {}
 
     def of(self, body: Document) -> Priority:
-        """Return the lane of a command."""
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
             return Priority.LONG_POLL if body[name] in self._long_polls else Priority.ORDINARY
         return Priority.CONTROL if name in _CONTROL or name.startswith("_") else Priority.ORDINARY
 
     def note(self, body: Document, reply: bytes) -> None:
-        """Take note of a cursor that a reply opens or ends."""
+        """Record a long-polling cursor that a reply opens or closes."""
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
             if body[name] in self._long_polls:
@@ -75,7 +75,7 @@ class RequestPriorities:
 
 
 def _opens_long_poll(name: str, body: Document) -> bool:
-    """Tell whether a command opens a cursor that waits for news."""
+    """Return whether a command opens an `awaitData` cursor or a change stream."""
     if name == "find":
         return bool(body.get("awaitData"))
     pipeline: Any = body.get("pipeline") if name == "aggregate" else None

@@ -1,10 +1,10 @@
-"""The way to a replica set: finds the member for each command, sends again what may be sent again.
+"""The channel to a replica set: selects a member for each command and retries where that is safe.
 
-Each member has a monitor, which asks `hello` and waits for changes, and a pool for commands.
-A failure of a member is taken note of at once: its pool is dropped and its monitor woken.
+Each member has a connection pool and a monitor, which long-polls `hello`. When a request fails, the
+member is marked unknown and its monitor is woken; a failed check also drops the pool.
 
-What a client sees follows mongos: 133 when no member fits within the selection timeout, the
-member's own error with its labels when a command may not be sent again.
+Errors are those of mongos: FailedToSatisfyReadPreference (133) if no member qualifies within the
+selection timeout, or the member's own error and labels if the command cannot be retried.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ from psdb_world.ports import World
 
 SELECTION_SECONDS: Final = 15.0
 AWAIT_SECONDS: Final = 2.0
-"""How long a member may hold back a hello that has nothing new."""
+"""The `maxAwaitTimeMS` of a monitor's `hello`, in seconds."""
 HELLO_SECONDS_MAX: Final = 2.0
-"""A member that has not answered after this, beyond the wait it was allowed, is not there."""
+"""A member is considered down if `hello` takes this much longer than its allowed wait."""
 CONNECT_SECONDS: Final = 3.0
 PAUSE_SECONDS: Final = 0.1
-"""Between two looks at a member that does not answer."""
+"""The pause between checks of a member that is down."""
 ATTEMPTS_MAX: Final = 4
 CURSORS_MAX: Final = 100_000
 _UNREACHABLE: Final = frozenset(
@@ -61,11 +61,11 @@ _REFUSED: Final = frozenset(
         int(Code.NOT_PRIMARY_OR_SECONDARY),
     }
 )
-"""Errors of a member that did nothing: the router's own commands are sent again."""
+"""Errors that mean the member did not run the command, so an internal command can be retried."""
 
 
 class _Member:
-    """One member: its pools and its monitor."""
+    """The connection pools and the monitor task of one member."""
 
     def __init__(self, world: World, address: str, greeting: Greeting) -> None:
         self._make: Callable[..., ConnectionPool] = lambda **options: ConnectionPool(
@@ -84,7 +84,7 @@ class _Member:
         self.task: asyncio.Task[None] | None = None
 
     async def drop(self) -> None:
-        """Give up all connections; commands under way fail with HostUnreachable."""
+        """Replace the pool; commands in flight fail with HostUnreachable (6)."""
         pool, self.pool = self.pool, self._make()
         await pool.close()
 
@@ -99,12 +99,10 @@ class ReplicaSetShard:
     """A `Shard` that is a replica set.
 
     Args:
-        world: Clock, random, network.
-        name: The set's name.
-        seeds: Some of its members.
-        selection_seconds: How long a command waits for a member that fits.
-        greeting: How connections begin; None as between servers of the cluster.
-
+        name: The name of the replica set.
+        seeds: The addresses of some of its members.
+        selection_seconds: The server selection timeout.
+        greeting: The handshake of new connections; by default that of a cluster member.
     """
 
     def __init__(
@@ -128,17 +126,15 @@ class ReplicaSetShard:
         self._last_request_id = 0
         self._seen = set(self.view.addresses)
 
-    # -- what the router uses -----------------------------------------------------------------
+    # -- the `Shard` protocol -----------------------------------------------------------------
 
     async def forward(self, _connection: Connection, message: Message) -> bytes | None:
-        """Send a client's message on, with what it relies on; return the reply."""
         body = message.decoded
         if body is None:
             message.decoded = body = bson_codec.decode(message.body)
         return await self._request(as_forwarded(message), body, retry=may_retry(body))
 
     async def command(self, db: str, command: Document) -> Document:
-        """Run a command of the router's own; raise the error of a reply that is not ok."""
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
         raw = bson_codec.encode({**command, "$db": db})
         message = build_op_msg(self._last_request_id, 0, raw)
@@ -147,13 +143,12 @@ class ReplicaSetShard:
         return raise_for(bson_codec.decode(reply[BODY_AT:]))
 
     def pools(self) -> list[ConnectionPool]:
-        """Return the pools of the members' connections."""
         return [member.pool for _address, member in sorted(self._members.items())]
 
     def leads_to(self, host: str) -> bool:
-        """Tell whether a host of this set's name is this set: it names a member of now or before.
+        """Return whether a connection string names a current or former member of this set.
 
-        While no primary is known, the others that it names are looked at as well.
+        While no primary is known, the other members that it names are monitored as well.
         """
         known = addresses(host)
         if not self._seen.intersection(known):
@@ -166,14 +161,14 @@ class ReplicaSetShard:
         return True
 
     def follow(self) -> str | None:
-        """Look at the members from now on; return the set's `host` by its primary's list."""
+        """Start monitoring; return the connection string according to the primary, if known."""
         if not self._members:
             self._sync_monitors()
         primary = self.view.primary
         return None if primary is None else f"{self.view.name}/{','.join(primary.hosts)}"
 
     def lacks_primary(self) -> bool:
-        """Tell whether the set has no primary, as far as its members have told."""
+        """Return whether the set is being monitored and has no known primary."""
         return bool(self._members) and self.view.primary is None
 
     async def close(self) -> None:
@@ -184,12 +179,12 @@ class ReplicaSetShard:
         self._members = {}
         self._notify()
 
-    # -- one command --------------------------------------------------------------------------
+    # -- requests -----------------------------------------------------------------------------
 
     async def _request(
         self, raw: bytes, body: Document, *, retry: bool, internal: bool = False
     ) -> bytes:
-        """Send a message to the member for it, again where that is allowed."""
+        """Send a message to a suitable member, retrying after a failover where allowed."""
         preference = preference_of(body)
         attempts = ATTEMPTS_MAX
         while True:
@@ -215,7 +210,7 @@ class ReplicaSetShard:
             return reply
 
     async def _select(self, preference: Preference, body: Document) -> str:
-        """Return the address of a member that fits; 133 when none does in time."""
+        """Return a suitable member's address, or raise FailedToSatisfyReadPreference (133)."""
         found = allowed(self.view, preference, AWAIT_SECONDS)
         if not found:
             seconds = self._selection_seconds
@@ -233,7 +228,7 @@ class ReplicaSetShard:
             async with asyncio.timeout(seconds):
                 while True:
                     if self._closed:
-                        raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is stopping")
+                        raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is shutting down")
                     found = allowed(self.view, preference, AWAIT_SECONDS)
                     if found:
                         return found
@@ -247,7 +242,7 @@ class ReplicaSetShard:
                 f"{self.view.name}",
             ) from None
 
-    # -- cursors stay with their member -------------------------------------------------------
+    # -- cursor affinity ----------------------------------------------------------------------
 
     def _cursor_owner(self, body: Document) -> str | None:
         cursor_id = _cursor_of(body)
@@ -255,7 +250,7 @@ class ReplicaSetShard:
         return owner if owner is not None and self.view.server(owner) is not None else None
 
     def _note_cursor(self, address: str, body: Document, reply: bytes) -> None:
-        """Remember which member has a cursor, for as long as it is open."""
+        """Record which member holds a cursor, for as long as the cursor is open."""
         cursor_id = _cursor_of(body)
         cursor = read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
@@ -263,33 +258,33 @@ class ReplicaSetShard:
                 del self._cursors[next(iter(self._cursors))]
             self._cursors[cursor[0]] = address
         elif cursor_id is not None and (cursor is not None or "killCursors" in body):
-            self._cursors.pop(cursor_id, None)  # an error such as "in use" leaves it open
+            self._cursors.pop(cursor_id, None)  # other errors, such as CursorInUse, leave it open
 
-    # -- what becomes known -------------------------------------------------------------------
+    # -- topology changes ---------------------------------------------------------------------
 
     def _mark_unknown(self, address: str, reason: str) -> None:
-        """Note that a member cannot be reached; its monitor looks at once."""
+        """Mark a member as unknown and have its monitor check it immediately."""
         server = self.view.server(address)
         if server is not None and server.kind != topology.UNKNOWN:
             self._update(topology.unknown(address, reason))
         self._wake(address)
 
     def _on_state_error(self, address: str, code: int) -> None:
-        """Note that a member says it is not what it was taken for."""
+        """Handle an error by which a member reports that its state has changed."""
         if code in RETRYABLE_CODES and code not in _UNREACHABLE:
-            self._mark_unknown(address, f"it answered with code {code}")
+            self._mark_unknown(address, f"error code {code}")
 
     def _update(self, server: Server) -> None:
-        """Take over news of one member."""
+        """Apply a new description of one member to the topology."""
         before = self.view
         self.view = before.updated(server)
         if self.view == before:
             return
         self._seen.update(self.view.addresses)
-        for one in before.servers:
-            now = self.view.server(one.address)
-            if one.kind == topology.PRIMARY and (now is None or now.kind != topology.PRIMARY):
-                self._wake(one.address)  # a primary that was deposed may hang: find out
+        for previous in before.servers:
+            now = self.view.server(previous.address)
+            if previous.kind == topology.PRIMARY and (now is None or now.kind != topology.PRIMARY):
+                self._wake(previous.address)  # a deposed primary may be hung, so check it now
         self._sync_monitors()
         self._notify()
 
@@ -309,13 +304,13 @@ class ReplicaSetShard:
         member = self._members.get(address)
         if member is None:
             if self._closed:
-                raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is stopping")
+                raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is shutting down")
             self._members[address] = member = _Member(self._world, address, self._greeting)
             member.task = asyncio.get_running_loop().create_task(self._monitor(member))
         return member
 
     def _sync_monitors(self) -> None:
-        """See that each member has its monitor, and strangers have none."""
+        """Start a monitor for each new member, and stop those of removed members."""
         if self._closed:
             return
         for address in self.view.addresses:
@@ -328,7 +323,7 @@ class ReplicaSetShard:
             closing.add_done_callback(lambda _: None)
 
     async def _monitor(self, member: _Member) -> None:
-        """Look at a member for ever: wait for its news, or for it to come back."""
+        """Monitor a member until the channel is closed."""
         known: Document | None = None
         while not self._closed:
             try:
@@ -342,7 +337,7 @@ class ReplicaSetShard:
                 await asyncio.sleep(PAUSE_SECONDS)
 
     async def _check_member(self, member: _Member, known: Document | None) -> Document | None:
-        """Ask one member; return its topology version."""
+        """Send one `hello`; return the topology version to wait on in the next, if any."""
         clock = self._world.clock
         hello: Document = {"hello": 1}
         seconds = HELLO_SECONDS_MAX
@@ -353,7 +348,7 @@ class ReplicaSetShard:
         request = member.monitor.command("admin", hello, timeout_seconds=seconds)
         reply = await _unless_woken(member.wake, request) if known is not None else await request
         if reply is None:
-            return None  # woken: ask again, and want the answer at once
+            return None  # woken: repeat the check without waiting
         now = clock.monotonic()
         if known is None:
             sample = now - start
@@ -369,7 +364,7 @@ class ReplicaSetShard:
 
 
 async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Document | None:
-    """Return what was asked for, None as soon as `wake` is set."""
+    """Return the result of `request`, or None as soon as `wake` is set."""
     task = asyncio.ensure_future(request)
     waker = asyncio.ensure_future(wake.wait())
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -390,11 +385,11 @@ async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Do
     try:
         return task.result() if task.done() else None
     finally:
-        del task  # it keeps its error, whose traceback refers to this frame
+        del task  # break the cycle task -> error -> traceback -> this frame
 
 
 def _failure(reply: bytes) -> int:
-    """Return the code of a reply that is an error, 0 for all others."""
+    """Return the code of a reply that is a retryable error, otherwise 0."""
     if reply[BODY_AT + 4 : BODY_AT + 4 + len(NOT_OK)] != NOT_OK:
         return 0
     code = bson_codec.decode(reply[BODY_AT:]).get("code", 0)
@@ -402,7 +397,7 @@ def _failure(reply: bytes) -> int:
 
 
 def _cursor_of(body: Document) -> int | None:
-    """Return the cursor a command is about."""
+    """Return the cursor id that a getMore or killCursors refers to, otherwise None."""
     name = next(iter(body), "")
     if name == "getMore":
         return int(body[name]) if type(body[name]) in (int, Int64) else None
@@ -413,5 +408,5 @@ def _cursor_of(body: Document) -> int | None:
 
 
 def _is_bound(body: Document) -> bool:
-    """Tell whether a command can go to one member only."""
+    """Return whether a command is bound to the member that holds its cursor."""
     return next(iter(body), "") in ("getMore", "killCursors")

@@ -1,4 +1,4 @@
-"""Server selection: which members of a set a read preference allows (drivers' specification)."""
+"""Server selection by read preference (the drivers' specification), and the retry rules."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from psdb_router.servers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
 from psdb_server.sessions.transactions import ENDING
 
 LATENCY_WINDOW_SECONDS: Final = 0.015
-"""Of the members allowed, those this near to the fastest are taken in turn."""
+"""Eligible members within this round-trip time of the fastest one share the load."""
 MODES: Final = ("nearest", "primary", "primaryPreferred", "secondary", "secondaryPreferred")
 
 
 class Preference(Struct, frozen=True):
-    """A read preference: mode, tag sets in their order, largest staleness in seconds (0: any)."""
+    """A read preference: mode, ordered tag sets, and maximum staleness in seconds (0 for none)."""
 
     mode: str = "primary"
     tag_sets: tuple[tuple[tuple[str, str], ...], ...] = ()
     staleness_max: float = 0.0
 
     def describe(self) -> str:
-        """Return it as MongoDB's messages show it."""
+        """Format the preference as MongoDB's error messages do."""
         return f'{{ mode: "{self.mode}" }}'
 
 
@@ -31,7 +31,7 @@ PRIMARY_ONLY: Final = Preference()
 
 
 def parse_preference(document: Any) -> Preference:
-    """Read a `$readPreference`; whatever is wrong with it, its command's parser will say."""
+    """Parse a `$readPreference` leniently; the command's own parser reports any errors."""
     if type(document) is not dict or document.get("mode") not in MODES:
         return PRIMARY_ONLY
     tags: Any = document.get("tags")
@@ -46,13 +46,9 @@ def parse_preference(document: Any) -> Preference:
 
 
 def allowed(view: ReplicaSet, preference: Preference, heartbeat_seconds: float) -> list[Server]:
-    """Return the members a read may go to, all equally good; none when none will do.
+    """Return the members that are equally suitable for a read; there may be none.
 
-    Args:
-        view: The set.
-        preference: What the client wants.
-        heartbeat_seconds: How often members are looked at; staleness cannot be known finer.
-
+    `heartbeat_seconds` is the monitoring interval, which limits the precision of staleness.
     """
     primary = view.primary
     mode = preference.mode
@@ -78,7 +74,7 @@ def allowed(view: ReplicaSet, preference: Preference, heartbeat_seconds: float) 
 def _fresh(
     view: ReplicaSet, servers: list[Server], preference: Preference, heartbeat_seconds: float
 ) -> list[Server]:
-    """Leave out members whose last write lies too far behind."""
+    """Exclude the members that exceed `maxStalenessSeconds`."""
     if not preference.staleness_max:
         return servers
     primary = view.primary
@@ -97,7 +93,7 @@ def _fresh(
 
 
 def _tagged(servers: list[Server], preference: Preference) -> list[Server]:
-    """Return those that match the first tag set that any of them matches."""
+    """Return the members that match the first tag set that any member matches."""
     if not preference.tag_sets:
         return servers
     for tag_set in preference.tag_sets:
@@ -129,11 +125,11 @@ _READS: Final = frozenset(
         "listIndexes",
     }
 )
-"""Commands that a read preference moves; all others go to the primary."""
+"""Commands that obey a read preference; all others go to the primary."""
 
 
 def preference_of(body: Document) -> Preference:
-    """Return the read preference by which a command's member is chosen."""
+    """Return the read preference that applies to a command."""
     wanted = body.get("$readPreference")
     if wanted is None:
         return PRIMARY_ONLY
@@ -144,7 +140,7 @@ def preference_of(body: Document) -> Preference:
 
 
 def _writes(body: Document) -> bool:
-    """Tell whether a pipeline ends with `$out` or `$merge`: such go to the primary."""
+    """Return whether a pipeline ends with `$out` or `$merge` and so needs the primary."""
     pipeline: Any = body.get("pipeline")
     if type(pipeline) is not list or not pipeline or type(pipeline[-1]) is not dict:
         return False
@@ -152,15 +148,15 @@ def _writes(body: Document) -> bool:
 
 
 def only_reads(body: Document) -> bool:
-    """Tell whether a command surely changes nothing."""
+    """Return whether a command is certain to modify nothing."""
     name = next(iter(body), "")
     return name in ("getMore", "killCursors") or (name in _READS and not _writes(body))
 
 
 def may_retry(body: Document) -> bool:
-    """Tell whether a command may be carried out twice: a read, or a retryable write.
+    """Return whether a command is safe to retry: a read or a retryable write.
 
-    Of a transaction only what ends it may be: all else it has once, or not at all.
+    Within a transaction, only the commit or abort may be retried.
     """
     name = next(iter(body), "")
     if "txnNumber" in body:
@@ -203,11 +199,11 @@ _IDEMPOTENT: Final = frozenset(
     }
 )
 _NOT_IDEMPOTENT: Final = frozenset({"_shardsvrMoveRange"})
-"""Its sender looks how it ended before it asks again."""
+"""The sender of these commands checks the outcome before it retries."""
 
 
 def is_idempotent(command: Document) -> bool:
-    """Tell whether a command of the cluster's own may be carried out twice, one after the other."""
+    """Return whether a sharding or internal command can safely run twice in succession."""
     name = next(iter(command), "")
     return name in _IDEMPOTENT or (
         name.startswith(("_configsvr", "_shardsvr")) and name not in _NOT_IDEMPOTENT

@@ -1,4 +1,4 @@
-"""The way to one shard or to the config server: over sockets, or straight into this process."""
+"""The `Shard` channel interface, and its implementations for standalone and in-process servers."""
 
 from __future__ import annotations
 
@@ -23,71 +23,66 @@ from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
 PROBE_AFTER_SECONDS: Final = 2.0
-"""A request that has waited so long makes the router look whether its server is there."""
+"""A request that has waited this long triggers a liveness probe."""
 PROBE_TIMEOUT_SECONDS: Final = 10.0
-"""A single server that has given no sign of life for so long is not there."""
+"""A standalone server that does not answer the probe within this time is considered down."""
 CONFIG_IN_PROCESS: Final = "config/in-process:0"
 """The `host` of a config server in the router's own process."""
 
 
 class Shard(Protocol):
-    """Where commands are sent."""
+    """A channel to one shard or to the config server."""
 
     def forward(self, connection: Connection, message: Message) -> Awaitable[bytes | None]:
-        """Send a client's message on, which wants a reply; return that."""
+        """Forward a client's message, which must expect a reply, and return the raw reply."""
         ...
 
     async def command(self, db: str, command: Document) -> Document:
-        """Run a command of the router's own; raise the error of a reply that is not ok."""
+        """Run a command on the router's own behalf; raise the error of a failed reply."""
         ...
 
-    def pools(self) -> list[ConnectionPool]:
-        """Return the pools of its connections."""
-        ...
+    def pools(self) -> list[ConnectionPool]: ...
 
     def leads_to(self, host: str) -> bool:
-        """Tell whether this is the way to a host of the same name."""
+        """Return whether this channel serves a connection string with the same set name."""
         ...
 
     def follow(self) -> str | None:
-        """Return its `host` as the members of a set tell it now, None while that is not known."""
+        """Return the current connection string of a replica set, or None if it is unknown."""
         ...
 
     def lacks_primary(self) -> bool:
-        """Tell whether it is known that nobody there takes writes now."""
+        """Return whether the server is known to have no primary at present."""
         ...
 
-    async def close(self) -> None:
-        """Close all connections."""
-        ...
+    async def close(self) -> None: ...
 
 
 class StandaloneServer:
-    """What is true of a server that is a member of no set."""
+    """The topology methods of `Shard` for a server that is not a replica set."""
 
     def leads_to(self, _host: str) -> bool:
-        """Tell that it does: its address, or name in this process, is all there is to it."""
+        """Return True, because the server is identified by its address alone."""
         return True
 
     def follow(self) -> str | None:
-        """Return None: it stays where it is."""
+        """Return None, because the address never changes."""
         return None
 
     def lacks_primary(self) -> bool:
-        """Tell that this is not known before it is asked."""
+        """Return False, because the server is not monitored."""
         return False
 
 
 class RemoteShard(StandaloneServer):
-    """A single server in another process.
+    """A standalone server in another process.
 
-    While a request waits for its answer the server is asked for a sign of life on a connection of
-    its own. One that gives none has gone without closing its sockets (its cable was cut, its
-    machine stopped): all requests under way fail then, and the next ones connect anew.
+    While a request is waiting, the server is probed with `hello` on a separate connection. If the
+    probe fails, the server has vanished without closing its sockets (after a partition or a power
+    loss): all requests in flight fail, and later ones reconnect.
 
     Args:
-        make: Makes a pool of connections to it.
-
+        make: Creates a connection pool for the server.
     """
 
     def __init__(self, make: Callable[[], ConnectionPool]) -> None:
@@ -99,14 +94,12 @@ class RemoteShard(StandaloneServer):
         self._priorities = RequestPriorities()
 
     async def forward(self, _connection: Connection, message: Message) -> bytes | None:
-        """Send the client's bytes, with what they rely on behind them."""
         body = message.decoded
         if body is None:
             message.decoded = body = decode(message.body)
         return await self._request(as_forwarded(message), body)
 
     async def command(self, db: str, command: Document) -> Document:
-        """Run a command of the router's own."""
         return await run_command(
             lambda raw: self._request(raw, command),
             (self._last_request + 1) & 0x7FFFFFFF,
@@ -128,7 +121,7 @@ class RemoteShard(StandaloneServer):
             del self._waiting[number]
 
     async def _watch_liveness(self) -> None:
-        """Fail requests that wait for a server that is gone; ends when none waits."""
+        """Probe the server while requests are waiting, and fail them if it is down."""
         probe = self._make()
         try:
             while self._waiting:
@@ -151,22 +144,19 @@ class RemoteShard(StandaloneServer):
             await probe.close()
 
     def pools(self) -> list[ConnectionPool]:
-        """Return the pool of its connections."""
         return [self._pool]
 
     async def close(self) -> None:
-        """Close all connections."""
         if self._watch is not None:
             self._watch.cancel()
         await self._pool.close()
 
 
 class LocalShard(StandaloneServer):
-    """A shard in this process: messages are handed over as they are, already taken apart.
+    """A shard in this process, which receives messages already parsed.
 
     Attributes:
-        node: The shard, which takes messages that are decoded already; None: only the handler does.
-
+        node: The shard's node, for its fast paths; None if only the handler is available.
     """
 
     def __init__(
@@ -180,24 +170,21 @@ class LocalShard(StandaloneServer):
         self._channel = LocalChannel(handler, next_connection_id)
 
     def forward(self, connection: Connection, message: Message) -> Awaitable[bytes | None]:
-        """Have the shard answer on behalf of the client's own connection."""
+        """Call the shard's handler with the client's own connection."""
         return self._handler(connection, message)
 
     async def command(self, db: str, command: Document) -> Document:
-        """Run a command of the router's own."""
         return await self._channel.command(db, command)
 
     def pools(self) -> list[ConnectionPool]:
-        """Return none: there are no sockets."""
         return []
 
     async def close(self) -> None:
-        """Hand over nothing more."""
         await self._channel.close()
 
 
 def connect_over_network(world: World, host: str) -> Shard:
-    """Make the way to `host:port`, or to a replica set `set/host:port[,host:port…]`."""
+    """Open a channel to `host:port`, or to a replica set `name/host:port[,host:port...]`."""
     greeting = as_server(world)
     if host.startswith(client_login.PREFIX) and "@" in host:
         host, greeting = client_login.parse(host, world.secrets)

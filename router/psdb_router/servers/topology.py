@@ -1,10 +1,10 @@
-"""A router's view of one replica set: a description, and the pure update from `hello` replies.
+"""The topology description of a replica set, and its pure update from `hello` replies.
 
-`ReplicaSet.updated` follows the drivers' "Server Discovery and Monitoring" specification for a
-set whose name is known. Invariants:
-- at most one member is held for the primary;
-- a primary of an older election than one seen before is never believed;
-- a primary's list of hosts is the membership; without a primary hosts are only added.
+`ReplicaSet.updated` follows the drivers' "Server Discovery and Monitoring" specification for a set
+whose name is known. Invariants:
+- At most one member is considered primary.
+- A primary from an election older than the latest one seen is ignored.
+- The primary's host list defines the membership; without a primary, hosts are only added.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ STANDALONE: Final = "Standalone"
 
 
 class Election(NamedTuple):
-    """Which election made a primary; a later one compares greater."""
+    """The election that produced a primary; a later election compares greater."""
 
     election_id: ObjectId
     set_version: int
@@ -35,18 +35,17 @@ class Election(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """What is known of one member.
+    """The description of one member.
 
     Attributes:
-        address: `host:port`, lower case.
-        kind: One of the kinds above.
-        hosts: Members its reply names (hosts, passives, arbiters).
-        last_write_ms: Wall time of its last write, None when it is not known.
-        updated: When the reply came, in monotonic seconds.
-        round_trip: Seconds a hello takes, smoothed.
-        version: Its `topologyVersion`, to wait for the next.
-        error: Why it is unknown.
-
+        address: `host:port` in lowercase.
+        kind: The server type, one of the constants above.
+        hosts: The members that its reply lists (hosts, passives and arbiters).
+        last_write_ms: The wall time of its last write, or None if unknown.
+        updated: The monotonic time at which its reply arrived, in seconds.
+        round_trip: The smoothed round-trip time of `hello`, in seconds.
+        version: Its `topologyVersion`, for the next awaitable `hello`.
+        error: The reason why its type is unknown.
     """
 
     address: str
@@ -65,12 +64,12 @@ class Server:
 
 
 def unknown(address: str, error: str) -> Server:
-    """Describe a member that does not answer, or is no longer believed."""
+    """Describe a member that is unreachable or whose last reply is no longer trusted."""
     return Server(address, error=error)
 
 
 def described(address: str, reply: Document, *, now: float, round_trip: float) -> Server:
-    """Describe a member by its reply to `hello`."""
+    """Describe a member from its reply to `hello`."""
     hosts: list[str] = []
     for name in ("hosts", "passives", "arbiters"):
         hosts += [host.lower() for host in reply.get(name, ())]
@@ -113,13 +112,12 @@ def _lower(host: Any) -> str | None:
 
 
 class ReplicaSet(Struct, frozen=True):
-    """All that is known of a set.
+    """The description of a replica set.
 
     Attributes:
-        name: Its name; replies of other sets are not believed.
+        name: The set's name; members that report another name are removed.
         servers: The members, sorted by address.
         latest: The latest election seen.
-
     """
 
     name: str
@@ -128,12 +126,11 @@ class ReplicaSet(Struct, frozen=True):
 
     @classmethod
     def seeded(cls, name: str, addresses: list[str]) -> ReplicaSet:
-        """Begin with the addresses of a connection string."""
+        """Create the initial description from the addresses of a connection string."""
         return cls(name, tuple(Server(address) for address in sorted(map(str.lower, addresses))))
 
     @property
     def primary(self) -> Server | None:
-        """The primary, when one is known."""
         for server in self.servers:
             if server.kind == PRIMARY:
                 return server
@@ -141,24 +138,23 @@ class ReplicaSet(Struct, frozen=True):
 
     @property
     def addresses(self) -> list[str]:
-        """The members' addresses, sorted."""
         return [server.address for server in self.servers]
 
     def server(self, address: str) -> Server | None:
-        """Return what is known of a member, None for a stranger."""
+        """Return a member's description, or None if the address is not a member."""
         for server in self.servers:
             if server.address == address:
                 return server
         return None
 
     def updated(self, server: Server) -> ReplicaSet:
-        """Return the view after news of one member."""
+        """Return the topology after a new description of one member."""
         if self.server(server.address) is None:
-            return self  # it was removed while its reply was under way
+            return self  # the member was removed while its reply was in flight
         if server.kind in (PRIMARY, SECONDARY, OTHER) and server.set_name != self.name:
             return self.without(server.address)
         if server.kind == STANDALONE:
-            return self.with_server(unknown(server.address, "it is not a member of a replica set"))
+            return self.with_server(unknown(server.address, "not a member of a replica set"))
         if server.kind == PRIMARY:
             return self._with_primary(server)
         if server.kind in (SECONDARY, OTHER):
@@ -166,17 +162,17 @@ class ReplicaSet(Struct, frozen=True):
         return self.with_server(server)
 
     def _with_primary(self, server: Server) -> ReplicaSet:
-        """Believe a primary of the latest election; its hosts are the members."""
+        """Accept a primary unless its election is stale; its host list becomes the membership."""
         view = self
         if server.election is not None:
             if self.latest is not None and server.election < self.latest:
                 return self.with_server(
-                    unknown(server.address, "it takes itself for the primary of an older election")
+                    unknown(server.address, "stale primary of an older election")
                 )
             view = replace(view, latest=server.election)
         for other in view.servers:
             if other.kind == PRIMARY and other.address != server.address:
-                view = view.with_server(unknown(other.address, "there is a newer primary"))
+                view = view.with_server(unknown(other.address, "a newer primary was discovered"))
         view = view.with_server(server).with_hosts(server.hosts)
         kept = tuple(member for member in view.servers if member.address in server.hosts)
         return replace(view, servers=kept)
@@ -190,14 +186,14 @@ class ReplicaSet(Struct, frozen=True):
         return view
 
     def with_server(self, server: Server) -> ReplicaSet:
-        """Return the view with what is known of one member replaced."""
+        """Return the topology with one member's description replaced."""
         servers = tuple(
             server if member.address == server.address else member for member in self.servers
         )
         return replace(self, servers=servers)
 
     def with_hosts(self, hosts: tuple[str, ...]) -> ReplicaSet:
-        """Return the view with members not known before."""
+        """Return the topology with any new hosts added as unknown members."""
         added = [Server(host) for host in hosts if self.server(host) is None]
         if not added:
             return self
@@ -205,7 +201,6 @@ class ReplicaSet(Struct, frozen=True):
         return replace(self, servers=tuple(servers))
 
     def without(self, address: str) -> ReplicaSet:
-        """Return the view without a member."""
         return replace(
             self, servers=tuple(member for member in self.servers if member.address != address)
         )

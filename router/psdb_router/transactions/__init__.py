@@ -1,1 +1,1 @@
-"""Transactions as a router sees them: which shard has one, and what its messages carry."""
+"""The router's side of transactions: participants, snapshot time, commit and abort."""

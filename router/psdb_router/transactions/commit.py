@@ -11,7 +11,7 @@ from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 
 
 async def commit_internal(transaction: RoutedTransaction, concern: Document) -> Document:
-    """Commit a transaction that the router has begun by itself; return the shard's reply."""
+    """Commit a transaction that the router started itself; return the shard's reply."""
     transaction.ended = True
     writers = transaction.writers
     await confirm_reads(transaction)
@@ -27,7 +27,7 @@ async def commit_internal(transaction: RoutedTransaction, concern: Document) -> 
 
 
 async def confirm_reads(transaction: RoutedTransaction) -> None:
-    """End the parts that have only read; where one cannot confirm that, nothing is committed."""
+    """Commit the read-only participants; abort the whole transaction if one of them fails."""
     readers = [
         participant
         for participant in transaction.participants.values()
@@ -42,7 +42,7 @@ async def confirm_reads(transaction: RoutedTransaction) -> None:
         )
     except MongoError as error:
         if error.code in RETRYABLE_CODES:
-            raise  # it may be asked again
+            raise  # the client may retry the commit
         transaction.abort_cause = error
         await abort_participants(transaction)
         raise

@@ -1,9 +1,9 @@
-"""The transactions of the sessions that a router serves.
+"""Tracks the transaction of each session and the shards that participate in it.
 
-Every shard that a transaction reaches has a part of it. The first command there begins the part,
-whoever makes it: the client's own messages go on as they came, and what the router asks besides is
-made a part as well. With read concern `snapshot` all parts read at one time, which the router
-chooses.
+The first command that reaches a shard starts the transaction there, whether it is the client's
+message or a subrequest of the router. Messages are forwarded unchanged where their transaction
+fields are already right for the shard. With read concern `snapshot`, the router chooses one cluster
+time at which all participants read.
 """
 
 from __future__ import annotations
@@ -32,14 +32,12 @@ _TRANSACTION_FIELDS: Final = frozenset(
 
 
 class Participant:
-    """A transaction's part on one shard.
+    """A shard that takes part in a transaction.
 
     Attributes:
-        channel: The way to the shard.
-        shard: Its name.
-        begun: The shard knows the transaction.
-        writes: A command that writes has been sent there.
-
+        shard: The shard's name.
+        begun: Whether the shard has started the transaction.
+        writes: Whether a write command has been sent to the shard.
     """
 
     __slots__ = ("begun", "channel", "shard", "writes")
@@ -51,22 +49,19 @@ class Participant:
 
 
 class RoutedTransaction:
-    """One transaction of one session.
+    """The router's state of one transaction.
 
     Args:
-        routing: Names the shards.
-        clock: The cluster time.
-        session: Whose, as commands name it.
-        number: Its `txnNumber`.
-        read_concern: That of its first command.
+        session: The `lsid` document of the session.
+        number: The `txnNumber`.
+        read_concern: The read concern of the first statement.
 
     Attributes:
-        lsid, number: Whose, and its `txnNumber`.
-        parts: By the ways to their shards, in the order in which they were reached.
-        ended: Its commit or abort has come by.
-        are_reads_confirmed: What it has read where it has not written will not be undone.
-        refused: Why it was ended here; None where it was not.
-
+        participants: The participants by channel, in the order in which they were contacted.
+        ended: Whether a commit or abort has been started.
+        reads_confirmed: Whether the read-only participants have confirmed that their reads cannot
+            be rolled back.
+        abort_cause: The error for which the router aborted the transaction, if it did.
     """
 
     def __init__(
@@ -93,18 +88,16 @@ class RoutedTransaction:
         if self._chooses_time:
             self._choose_time()
 
-    # -- what goes to the shards -----------------------------------------------------------------
-
     async def forward(
         self, connection: Connection, channel: Shard, message: Message
     ) -> bytes | None:
-        """Send a message to a shard as a part of the transaction; return the reply."""
+        """Send a message to a shard as part of the transaction; return the raw reply."""
         participant = self.participants.get(channel)
         if participant is None:
             participant = Participant(channel, self._routing.name_of(channel))
             self.participants[channel] = participant
         body = message.decoded
-        assert body is not None, "the router has decoded it"
+        assert body is not None, "the router decodes every command"
         participant.writes = participant.writes or next(iter(body)) in _WRITING
         reply = await channel.forward(connection, self._message(message, body, participant))
         if reply is not None:
@@ -114,30 +107,31 @@ class RoutedTransaction:
         return reply
 
     def _choose_time(self) -> None:
-        """Choose the time at which all parts read: the latest that is known here.
+        """Choose the latest known cluster time as the snapshot time of all participants.
 
-        No client has seen a later one by this router, so `afterClusterTime` is met.
+        No client has seen a later time through this router, so `afterClusterTime` is satisfied.
         """
         clock = self._clock
         time = clock.now if clock.now.time else clock.tick()
         self._read_concern = {"level": "snapshot", "atClusterTime": time}
 
     async def restart(self) -> bool:
-        """Choose another time, for the first statement to be run once more; False: not again.
+        """Abort and choose a new snapshot time; return whether the first statement may be rerun.
 
-        A shard that has kept no old versions yet does so from the first time it is asked for them.
+        This is allowed once. A shard starts to keep old versions only at its first snapshot read,
+        so the first choice can be too early.
         """
         if not self._chooses_time:
             return False
         self._chooses_time = False
         if not await abort_participants(self):
-            return False  # a shard may still have what it did
+            return False  # a shard may still hold the effects of the first attempt
         self.participants = {}
         self._choose_time()
         return True
 
     def _message(self, message: Message, body: Document, participant: Participant) -> Message:
-        """Return a message as the shard has to see it: the first one there begins the part."""
+        """Return the message to send: only the first one to a shard has `startTransaction`."""
         if "autocommit" in body and "startTransaction" in body and not participant.begun:
             if "atClusterTime" not in self._read_concern:
                 return message
@@ -150,7 +144,7 @@ class RoutedTransaction:
         return {**fields, **self.fields(participant)}
 
     def fields(self, participant: Participant | None = None) -> Document:
-        """Return what makes a command a part of it; for a shard that knows it, or one that does."""
+        """Return a command's transaction fields; they start it on a participant that is new."""
         fields: Document = {
             "lsid": self._session,
             "txnNumber": Int64(self.number),
@@ -160,8 +154,8 @@ class RoutedTransaction:
             fields["startTransaction"] = True
             if self._read_concern:
                 fields["readConcern"] = self._read_concern
-        # The shard may not have heard yet of the time at which the transaction reads, or has
-        # written elsewhere: what it writes now comes after that in change streams.
+        # The shard may not have seen the time at which the transaction reads or has written
+        # elsewhere. Gossiping it orders the shard's next write after those in change streams.
         fields["$clusterTime"] = {"clusterTime": self._clock.now}
         return fields
 
@@ -175,7 +169,7 @@ class RoutedTransaction:
 
     @property
     def writers(self) -> list[Participant]:
-        """The parts that have written; the first one's shard knows how the transaction ends."""
+        """The participants that have written. The first is the coordinator and recovery shard."""
         return [
             participant
             for participant in self.participants.values()
@@ -187,11 +181,11 @@ _WRITING: Final = frozenset(
     {"bulkWrite", "create", "createIndexes", "delete", "findAndModify", "insert", "update"}
 )
 _NOT_BEGUN: Final = STALE_CODES | {int(Code.SNAPSHOT_TOO_OLD)}
-"""With these errors a shard refuses a command before it makes it a part of the transaction."""
+"""Errors with which a shard rejects a command before it starts the transaction."""
 
 
 def code_of(reply: Any) -> int:
-    """Return the code of a shard's reply that is an error, else 0."""
+    """Return the error code of a shard's raw reply, or 0 if it is not an error."""
     if type(reply) is not bytes or not is_error(reply[BODY_AT:]):
         return 0
     code: int = bson_codec.decode(reply[BODY_AT:]).get("code", 0)
@@ -199,7 +193,6 @@ def code_of(reply: Any) -> int:
 
 
 def with_body(message: Message, body: Document) -> Message:
-    """Return a message with another body."""
     raw_body = bson_codec.encode(body)
     raw = build_op_msg(message.request_id, 0, raw_body, sequences=message.sequences)
     return replace(
@@ -208,7 +201,7 @@ def with_body(message: Message, body: Document) -> Message:
 
 
 class RoutedTransactions:
-    """The latest transaction of each session, as far as this router has served it."""
+    """The latest transaction of each session that has used this router."""
 
     def __init__(self, routing: RoutingTable, clock: HybridClock) -> None:
         self._routing = routing
@@ -221,12 +214,10 @@ class RoutedTransactions:
         return RoutedTransaction(self._routing, self._clock, session, number, read_concern)
 
     async def enter(self, request: Request) -> RoutedTransaction:
-        """Return the transaction that a command is part of, begun by it or before.
+        """Return the transaction that a statement starts or continues.
 
-        Raises:
-            MongoError: 225 for a number that the session has left, 251 for one that this router
-                has not seen begin, or has ended.
-
+        Raises TransactionTooOld (225) if the session has moved on to a higher number, and
+        NoSuchTransaction (251) if this router has not seen the transaction start or has aborted it.
         """
         current, generic = self.find(request), request.generic
         if generic.start_transaction:
@@ -234,7 +225,8 @@ class RoutedTransactions:
             if current is not None:
                 raise MongoError(
                     Code.CONFLICTING_OPERATION_IN_PROGRESS,
-                    f"txnNumber {current.number} for session {current.lsid.id.hex()} already started",
+                    f"txnNumber {current.number} for session {current.lsid.id.hex()} "
+                    "already started",
                 )
             begun = self.create(request.body["lsid"], generic.txn_number, generic.read_concern)
             earlier = self.latest.get(begun.lsid)
@@ -249,7 +241,7 @@ class RoutedTransactions:
         return current
 
     def find(self, request: Request) -> RoutedTransaction | None:
-        """Return the transaction that a command names, None where this router has not seen it."""
+        """Return the transaction that a command refers to, or None if it is unknown here."""
         generic = request.generic
         assert generic.lsid is not None, "checked with the generic arguments"
         assert generic.txn_number is not None, "checked with the generic arguments"
@@ -257,31 +249,31 @@ class RoutedTransactions:
         if current is not None and generic.txn_number < current.number:
             raise MongoError(
                 Code.TRANSACTION_TOO_OLD,
-                f"txnNumber {generic.txn_number} is less than last txnNumber {current.number} seen "
-                f"in session {current.lsid.id.hex()}",
+                f"txnNumber {generic.txn_number} is less than last txnNumber {current.number} "
+                f"seen in session {current.lsid.id.hex()}",
             )
         return current if current is not None and current.number == generic.txn_number else None
 
     async def abort(self, transaction: RoutedTransaction) -> None:
-        """End a transaction on its shards, which would else end it when its time is over."""
+        """Abort a transaction on its shards, which would otherwise wait for it to expire."""
         if transaction.ended:
             return
         transaction.ended = True
         await abort_participants(transaction)
 
     def abort_soon(self, transaction: RoutedTransaction) -> None:
-        """End a transaction for which nobody waits any more, as others may wait for its end."""
+        """Abort an abandoned transaction in the background, since it may block other writes."""
         task = asyncio.get_running_loop().create_task(abort_participants(transaction))
         self._aborting.append(task)
         task.add_done_callback(self._aborting.remove)
 
     def forget(self, lsid: SessionId) -> None:
-        """Forget a session that has ended; its shards are told as well."""
+        """Drop the state of an ended session; `endSessions` notifies the shards separately."""
         self.latest.pop(lsid, None)
 
 
 def unknown(request: Request) -> MongoError:
-    """Return the error for a transaction that this router has not seen begin."""
+    """Return the error for a transaction that this router has not seen start."""
     return MongoError(
         Code.NO_SUCH_TRANSACTION,
         f"cannot continue txnId {request.generic.txn_number} for session "
@@ -290,14 +282,14 @@ def unknown(request: Request) -> MongoError:
 
 
 def aborted(transaction: RoutedTransaction) -> MongoError:
-    """Return the error for a transaction that was ended here."""
+    """Return the error for a transaction that this router has aborted."""
     return MongoError(
         Code.NO_SUCH_TRANSACTION, f"Transaction {transaction.number} has been aborted."
     )
 
 
 async def abort_participants(transaction: RoutedTransaction) -> bool:
-    """End all parts of a transaction; False when a shard has not said so, and time does it."""
+    """Abort on all participants; return False if one did not confirm and is left to time out."""
 
     async def end(participant: Participant) -> bool:
         try:
@@ -320,9 +312,10 @@ async def abort_participants(transaction: RoutedTransaction) -> bool:
 
 
 def with_recovery_token(reply: Any, transaction: RoutedTransaction) -> Any:
-    """Return a reply with what lets another router ask how the transaction has ended.
+    """Add the `recoveryToken`, with which another router can determine the outcome.
 
-    The shard that it names is the first one written to: who has only read may begin anew.
+    It names the first shard that was written to. A read-only transaction names none, because the
+    client can simply run it again.
     """
     writers = transaction.writers
     token: Document = {"recoveryToken": ({"recoveryShardId": writers[0].shard} if writers else {})}

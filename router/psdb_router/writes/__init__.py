@@ -1,1 +1,1 @@
-"""Writes over several shards: batches split by shard, writes without the shard key."""
+"""Writes on sharded collections: batch splitting, writes without a shard key, and key updates."""

@@ -1,9 +1,9 @@
-"""Documents that an update of their shard key gives to another shard.
+"""Shard key updates that move a document to another shard.
 
-Within a transaction the shard that had such a document takes it out and names it in its reply; it
-is inserted from here where it belongs, as a part of the same transaction. A retryable write is
-refused by the shard, with nothing done, and becomes a transaction of its own: that of its session
-and its number. As in MongoDB, one that is sent again after that is answered with 217.
+Inside a transaction, the old owner deletes the document and returns it in its reply, and the router
+inserts it on the new owner in the same transaction. A retryable write is rejected by the shard
+without effect, and the router reruns it as a transaction with the same session and `txnNumber`. As
+in MongoDB, a later retry of that write fails with IncompleteTransactionHistory (217).
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from psdb_world.hybrid_clock import HybridClock
 
 T = TypeVar("T")
 MOVED_FIELD: Final = "leaving"
-"""The field of a shard's reply with the documents it has taken out; of its error in their stead."""
+"""In a shard's reply, the documents that it deleted; in an error, marks a rejected move."""
 MOVED_FIELD_BYTES: Final = b"leaving\x00"
-"""How a reply looks that may have it."""
+"""A raw reply that does not contain these bytes cannot have the field."""
 ATTEMPTS_MAX: Final = 12
 _PAUSE_SECONDS: Final = 0.002
 _CONVERTED: Final = (
@@ -45,12 +45,12 @@ _CONVERTED: Final = (
 
 
 def needs_transaction(error: MongoError) -> bool:
-    """Tell whether a shard has refused a retryable write that has to become a transaction."""
+    """Return whether a shard rejected a retryable write because it must run as a transaction."""
     return error.code == Code.WOULD_CHANGE_OWNING_SHARD and MOVED_FIELD in error.extra
 
 
 def batch_size_error() -> MongoError:
-    """Return the error of such an update that is one of several statements."""
+    """Return the error for a document move in a batch of several statements."""
     return MongoError(
         Code.INVALID_OPTIONS,
         "Document shard key value updates that cause the doc to move shards must be sent with "
@@ -71,9 +71,9 @@ class DocumentMover:
     async def insert_moved(
         self, passthrough: Passthrough, db: str, name: str, reply: Document
     ) -> Document:
-        """Insert the documents that a shard has taken out; return its reply without them.
+        """Insert the documents that a shard's reply hands over; return the reply without them.
 
-        Never raises a stale-version error: the update has run and must not be retried.
+        Never raises a stale-routing error: the update has run and must not be retried.
         """
         for document in reply.pop(MOVED_FIELD, ()):
             try:
@@ -109,7 +109,7 @@ class DocumentMover:
                 "bypassDocumentValidation": True,
                 "bypassEmptyTsReplacement": True,
                 **passthrough.for_write(),
-                # So the insert is later than the deletion: change streams tell them in this order.
+                # Order the insert after the delete, as change streams must show them.
                 "$clusterTime": {"clusterTime": self._clock.now},
             }
             body = decoded(
@@ -125,11 +125,9 @@ class DocumentMover:
     async def as_transaction(
         self, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
     ) -> tuple[T, Document]:
-        """Run a retryable write as a transaction; again when it met another one and was undone.
+        """Run a retryable write as a transaction, retrying after transient errors.
 
-        Returns:
-            What `work` returns, and the reply to the commit.
-
+        Returns the result of `work` and the reply to the commit.
         """
         client, op = passthrough.body, passthrough.op
         concern = {name: client[name] for name in ("writeConcern",) if name in client}
@@ -151,10 +149,10 @@ class DocumentMover:
 
 
 async def _abort_for_retry(transaction: RoutedTransaction, error: MongoError) -> bool:
-    """Abort a transaction; tell whether it may be begun anew by the same number.
+    """Abort a transaction; return whether it may be restarted with the same `txnNumber`.
 
-    Not when a shard has not answered, as what was sent there may still be on its way; nor when it
-    was to be committed: its coordinator goes on telling all shards what it has decided.
+    It may not if a shard has not answered, because a request may still be in flight, or if the
+    commit has started, because the coordinator keeps delivering its decision.
     """
     if transaction.ended:
         return False
@@ -163,6 +161,6 @@ async def _abort_for_retry(transaction: RoutedTransaction, error: MongoError) ->
 
 
 def _without_labels(error: MongoError) -> MongoError:
-    """Return an error as a client sees it that has begun no transaction: without its labels."""
+    """Return an error without transaction labels, since the client started no transaction."""
     plain = MongoError(error.code, error.message, extra=dict(error.extra))
     return plain if error.code == Code.DUPLICATE_KEY else plain.with_context(_CONVERTED)

@@ -1,13 +1,14 @@
-"""Writes of one document whose filter does not name the shard key.
+"""The two-phase protocol for single-document writes whose filter lacks the shard key.
 
-First all shards that may have a match are asked for one; then the write goes to one of them, about
-that document. Where nothing matches, an upsert's document is made here, and goes to the shard
-that owns its key; that shard looks once more, so what has come there meanwhile is found.
+The first phase queries every shard that may have a match; the second sends the write to one shard,
+restricted to the chosen document. If nothing matches an upsert, the router builds the new document
+and sends it to the shard that owns its key. That shard evaluates the filter again, so it finds a
+match that has arrived in the meantime.
 
-Of a retryable write each look begins an attempt on all shards it asks: a write of an earlier
-attempt that is still on its way is refused from then on, so a statement that is sent again is done
-once whatever the attempts have chosen. As in MongoDB, two upserts at the same time may both find
-nothing and both insert, unless a unique index forbids it.
+For a retryable write, each first phase registers a new attempt on the shards that it queries. They
+then reject any write of an earlier attempt that is still in flight, so a retried statement takes
+effect once even if its attempts choose different documents. As in MongoDB, two concurrent upserts
+may both find nothing and both insert, unless a unique index prevents it.
 """
 
 from __future__ import annotations
@@ -48,20 +49,15 @@ class KeylessWriter:
 
 
 class WriteAttempt:
-    """A look for what one statement is to hit, and what follows from it.
+    """One attempt to find the target of a single statement.
 
     Args:
-        writer: The collaborators.
-        passthrough: Of the client's command.
-        db: The database.
         name: The collection.
-        found: Where it is.
-        statement: `filter`, and of `sort`, `collation`, `hint`, `let` those that are given.
-        statement_id: The statement's number, where the write is retryable.
+        statement: `filter`, and optionally `sort`, `collation`, `hint` and `let`.
+        statement_id: The statement's id, if the write is retryable.
 
     Attributes:
-        attempt: Which attempt this is, None without a session.
-
+        attempt: The identity of this attempt, or None if the write is not retryable.
     """
 
     def __init__(
@@ -96,17 +92,15 @@ class WriteAttempt:
             }
 
     def routed(self, shard: str, upserted: Document | None = None) -> Routed:
-        """Return what a request to a shard relies on."""
+        """Return the routing information to attach to this attempt's requests to a shard."""
         versions = self._chunk_map.routed(shard).shard
         return Routed(versions, attempt=self.attempt, upserted=upserted)
 
     async def choose_target(self, shards: list[str]) -> tuple[str, Document | None] | None:
-        """Choose the document to be hit.
+        """Run the first phase; return None if no document matches.
 
-        Returns:
-            The shard, and a filter about that one document; None for the filter where the shard
-            has executed the statement already. None when nothing matches.
-
+        Otherwise return the shard and a filter that selects the chosen document. The filter is None
+        if the shard has already executed the statement.
         """
         channels = [await self._writer.routing.shard(shard) for shard in shards]
         parts = await asyncio.gather(
@@ -136,15 +130,14 @@ class WriteAttempt:
         return shard, {**key_filter, "_id": {"$eq": document.get("_id", MISSING)}}
 
     async def upsert(self, update: Document, options: Document) -> tuple[str, Routed]:
-        """Make the document of an upsert that matches nothing.
+        """Build the document of an upsert that matches nothing.
 
         Args:
-            update: `u`, and `arrayFilters`, `c`, `upsertSupplied` when they are given.
+            update: `u`, and optionally `arrayFilters`, `c` and `upsertSupplied`.
             options: The options of the client's command.
 
         Returns:
-            The shard that owns its key; what the statement relies on there, the document with it.
-
+            The shard that owns the document, and routing information that includes the document.
         """
         update = filled_update(update, options, self._writer.clock)
         constants = update.get("c") or {}
@@ -167,7 +160,7 @@ class WriteAttempt:
         return shard, self.routed(shard, document)
 
     async def _evaluated(self, context: CompileContext, work: Callable[[], Document]) -> Document:
-        """Do work, away from the event loop if it may take long."""
+        """Run `work`, on the script thread if it calls JavaScript."""
         engine = context.javascript
         if not isinstance(engine, Scripts) or not engine.used:
             return work()
@@ -175,12 +168,12 @@ class WriteAttempt:
 
 
 def is_superseded(error: MongoError) -> bool:
-    """Tell whether a shard refused an attempt since a later one at the statement has begun."""
+    """Return whether a shard rejected an attempt because a later one has started."""
     return bool(error.extra.get("overtaken"))
 
 
 def missing_shard_key_error() -> MongoError:
-    """Return the error of an upsert of many without the shard key."""
+    """Return the error for a multi-document upsert without the full shard key."""
     return MongoError(
         Code.SHARD_KEY_NOT_FOUND,
         "Failed to target upsert by query :: could not extract exact shard key",

@@ -1,16 +1,15 @@
-"""Writes over several shards: batches split by shard, errors put back in their places.
+"""Executes a write batch across shards: splits it by shard and reassembles results and errors.
 
-A statement goes to the shard that owns its key. Ordered statements go in runs of neighbours for
-one shard; unordered ones to all shards at once. A shard that finds the routing stale has not
-executed the statement: it goes out again after a look at the catalog, with its number and its
-statement id unchanged.
+A statement goes to the shard that owns its key. An ordered batch is sent in runs of consecutive
+statements for one shard; an unordered batch goes to all shards at once. A statement that a shard
+rejects as stale has not been executed, so it is sent again after a refresh, with the same index and
+statement id.
 
-An update or delete of many goes to every shard that may hold matches. Each shard's part is about
-the ranges it owned by the routing used. If some shards are stale, the next attempt is about
-exactly the ranges of their parts, wherever these are now: no document is hit twice or left out.
+A multi-document update or delete goes to every shard that may hold matches, and each shard handles
+the ranges that it owns under the routing version used. If only some shards are stale, the retry
+covers exactly their ranges, wherever those are now, so no document is modified twice or skipped.
 
-An update or delete of one document whose key is not known asks the shards for a match first,
-and then goes to one of them, about that document.
+A single-document update or delete without the shard key uses `psdb_router.writes.keyless_writes`.
 """
 
 from __future__ import annotations
@@ -63,19 +62,15 @@ class ShardedWriter:
 
 
 class WriteBatch:
-    """Statements of one kind on one collection, on their way.
+    """The execution of statements of one kind on one collection.
 
     Args:
-        writer: The collaborators.
-        passthrough: Of the client's command.
-        db: The database.
         name: The collection.
-        options: Fields of the command beside the statements and the generic arguments.
-        statement_ids: The statements' numbers in the session, where they are not their places.
+        options: The command's fields other than its statements and generic arguments.
+        statement_ids: The statement ids, if they differ from the positions in the batch.
 
     Attributes:
-        size: How many statements the client's command has.
-
+        size: The number of statements in the client's command.
     """
 
     def __init__(
@@ -100,7 +95,7 @@ class WriteBatch:
         self.size = 0
 
     async def all(self, writes: list[Write]) -> Result:
-        """Run all statements."""
+        """Run all statements and return their combined result."""
         self.size = max(self.size, len(writes))
         pending = deque(writes)
         while pending:
@@ -118,9 +113,10 @@ class WriteBatch:
         return self.result
 
     async def _round(self, pending: deque[Write]) -> None:
-        """Run the next statements and take those away that are done; raise when all were stale.
+        """Run the next statements and remove the finished ones; raise if all were stale.
 
-        There may be as many rounds as statements, so none looks at more than it sends.
+        There can be one round per statement, so a round must not scan more statements than it
+        sends.
         """
         placement = await self._routing.find(self.db, self.name, create=True)
         taken, retries, stale = await self._run_next(placement, pending)
@@ -131,10 +127,10 @@ class WriteBatch:
         pending.extendleft(reversed(retries))
 
     def _give_up(self, pending: deque[Write], stale: MongoError) -> None:
-        """Fail the statements that are left: the command as a whole must not be run again."""
+        """Fail the remaining statements, because the whole command must not be run again."""
         error = MongoError(
             Code.QUERY_PLAN_KILLED,
-            f"the routing of {self.ns} does not come to rest: {stale.message}",
+            f"the routing of {self.ns} was still stale after repeated refreshes: {stale.message}",
         )
         rejected = islice(pending, 1 if self.ordered else None)
         self.result.errors += [(write.index, error) for write in rejected]
@@ -142,9 +138,9 @@ class WriteBatch:
     async def _run_next(
         self, placement: ChunkMap | Target, pending: deque[Write]
     ) -> tuple[int, list[Write], MongoError | None]:
-        """Run the next statements; return how many, which go out again, and what was stale."""
+        """Run the next statements; return their count, those to retry, and any stale error."""
         if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
-            placement = placement.moved  # it was unsharded in the middle of a write of many
+            placement = placement.moved  # the collection was unsharded during a multi-write
         planned: dict[str, list[Write]] = {}
         for write in pending:
             try:
@@ -175,7 +171,7 @@ class WriteBatch:
         return taken, [write for write in islice(pending, taken) if write.index in retries], stale
 
     def _shards(self, placement: ChunkMap | Target, write: Write) -> list[str]:
-        """Return the shards a statement is for."""
+        """Return the shards that a statement targets."""
         if write.remaining is not None:
             self._follow_resharding(placement, write)
         if isinstance(placement, Target):
@@ -200,11 +196,14 @@ class WriteBatch:
         return placement.shards_of(ranges) or placement.owners[:1]
 
     def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:
-        """Keep what is left of a write of many over a resharding; 175 for another collection."""
+        """Carry a multi-write's remaining ranges over a resharding.
+
+        Raises QueryPlanKilled (175) if the collection has been replaced by a different one.
+        """
         current = placement.moved if isinstance(placement, Target) else placement
         if current is None or lineage(current.row) != lineage(write.collection):
             raise MongoError(
-                Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or sharded anew meanwhile"
+                Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or recreated during the write"
             )
         if current.row["timestamp"] != write.collection["timestamp"]:
             write.former_ranges += (
@@ -216,7 +215,7 @@ class WriteBatch:
             write.collection = current.row
 
     def _upsert_shards(self, chunk_map: ChunkMap, write: Write, ranges: list[Range]) -> list[str]:
-        """Return the one shard of a filter that names the whole key, else all that there are."""
+        """Return the one shard of a filter that fixes the whole key, otherwise all shards."""
         is_point = len(ranges) == 1 and ranges[0][1] == targeting.after_prefix(ranges[0][0])
         if is_point and not chunk_map.shards_of(ranges)[1:]:
             return chunk_map.shards_of(ranges)
@@ -227,7 +226,7 @@ class WriteBatch:
     # -- one shard -------------------------------------------------------------------------------
 
     def _command(self, kind: str, writes: list[Write]) -> Document:
-        """Make the command for some statements, without them."""
+        """Build the command for some statements, which travel separately as a sequence."""
         command = {kind: self.name, **self.options, **self.passthrough.for_write()}
         if "txnNumber" in command:
             command["stmtIds"] = [self._statement_id(write) for write in writes]
@@ -245,7 +244,7 @@ class WriteBatch:
         writes: list[Write],
         routed: Routed | None = None,
     ) -> tuple[list[Write], MongoError | None]:
-        """Send statements to a shard; return those that it found stale."""
+        """Send statements to one shard; return those to retry, and the reason."""
         kind = writes[0].kind
         if isinstance(placement, ChunkMap):
             channel = await self._routing.shard(shard)
@@ -269,9 +268,10 @@ class WriteBatch:
     async def record_reply(
         self, writes: list[Write], body: Document
     ) -> tuple[list[Write], MongoError | None]:
-        """Count what a shard did; return what it found stale, and what it did not come to.
+        """Add a shard's reply to the result; return the statements to retry, and the reason.
 
-        Documents that it has taken out are inserted where they belong.
+        In an ordered batch these include the statements that the shard did not reach. Documents
+        that the shard handed over are inserted on their new shard.
         """
         if MOVED_FIELD in body:
             if self.size > 1:
@@ -327,7 +327,7 @@ class WriteBatch:
     async def _run_single(
         self, placement: ChunkMap | Target, write: Write, shards: list[str]
     ) -> MongoError | None:
-        """Run a statement that is not for exactly one shard; return why it goes out again."""
+        """Run a statement that cannot join a batch; return the error if it must be retried."""
         try:
             if write.changes_shard:
                 await self._as_transaction(write)
@@ -349,7 +349,7 @@ class WriteBatch:
         return None
 
     async def _as_transaction(self, write: Write) -> None:
-        """Run an update that gives its document to another shard."""
+        """Run an update that moves its document to another shard."""
         if self.size > 1:
             raise batch_size_error()
 
@@ -366,9 +366,9 @@ class WriteBatch:
         self.result.concern_error = reply.get("writeConcernError")
 
     async def _multi(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
-        """Update or delete all that match: each range of keys once, wherever it is.
+        """Run a multi-document update or delete, covering each key range exactly once.
 
-        Raises what a shard says that was stale; `write` knows then what is left.
+        If a shard is stale, records the remaining ranges in `write` and raises that shard's error.
         """
         if write.document.get("upsert"):
             raise missing_shard_key_error()
@@ -397,7 +397,7 @@ class WriteBatch:
     async def _multi_part(
         self, chunk_map: ChunkMap, shard: str, write: Write, part: list[ChunkRange] | None
     ) -> MongoError | None:
-        """Run one shard's part; return what was stale, in which case nothing was done."""
+        """Run one shard's part; return the error if it was stale and so had no effect."""
         ranges = None if part is None else [*_bounds(part), *write.former_ranges]
         command = self._command(write.kind, [write])
         body = bson_codec.decode(
@@ -424,7 +424,7 @@ class WriteBatch:
         return None
 
     async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
-        """Update or delete one document of several shards, or insert one."""
+        """Update, delete or upsert one document with the two-phase protocol."""
         document = write.document
         for _ in range(ATTEMPTS_MAX):
             attempt = WriteAttempt(
@@ -460,13 +460,13 @@ class WriteBatch:
                 chunk_map, shard, Write(write.index, write.kind, statement), routed
             ):
                 return
-            # The document has changed meanwhile: look again.
-        raise MongoError(Code.WRITE_CONFLICT, "the document to be written changes all the time")
+            # The document changed between the two phases, so try again.
+        raise MongoError(Code.WRITE_CONFLICT, "the target document kept changing during the write")
 
     async def _send_targeted(
         self, chunk_map: ChunkMap, shard: str, write: Write, routed: Routed
     ) -> bool:
-        """Send a statement about one document; False when it had no effect."""
+        """Send the second phase of a write; return False if it had no effect."""
         result = self.result
         before = result.matched + result.deleted + len(result.upserted)
         _stale, error = await self._batch(chunk_map, shard, [write], routed)

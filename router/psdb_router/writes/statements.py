@@ -1,4 +1,4 @@
-"""The statements of a write command, what they did, and the reply that tells it."""
+"""The statements of a write command, their combined result, and the reply built from it."""
 
 from __future__ import annotations
 
@@ -14,25 +14,23 @@ from psdb_router.catalog.routing_table import STALE_CODES
 from psdb_server.dispatch.replies import write_error
 
 REROUTE_WRITE_CODES: Final = STALE_CODES | {int(Code.WOULD_CHANGE_OWNING_SHARD)}
-"""Errors of statements that have done nothing and go out once more."""
+"""Write errors of statements that had no effect and that the router sends again."""
 
 
 @dataclass(slots=True)
 class Write:
-    """One statement.
+    """One statement, with its retry state.
 
     Attributes:
-        index: Its number in the client's command.
+        index: Its position in the client's command.
         kind: `insert`, `update` or `delete`.
-        document: The document, or the statement as an update or delete command has it.
-        raw: A document's bytes.
-        elsewhere: It is an upsert whose document has another shard key than its filter names.
-        leaves: It is an update that gives the document to another shard.
-        left: Of an update or delete of many that some shards have done: the ranges of keys that it
-            is still about.
-        of: The row of the collection that these are of.
-        former: What was left under each shard key that the collection has had since it began.
-
+        document: The document to insert, or the update or delete statement.
+        raw: The BSON of `document`.
+        retarget_upsert: Whether the upserted document's shard key differs from the filter's.
+        changes_shard: Whether the update moves its document to another shard.
+        remaining: The key ranges that a partly executed multi-write has yet to cover.
+        collection: The `config.collections` document to which `remaining` refers.
+        former_ranges: The ranges that remained under each earlier shard key, after resharding.
     """
 
     index: int
@@ -47,7 +45,7 @@ class Write:
 
     @property
     def multi(self) -> bool:
-        """All matching documents are meant."""
+        """Whether the statement applies to all matching documents."""
         if self.kind == "update":
             return bool(self.document.get("multi", False))
         return self.kind == "delete" and self.document.get("limit", 0) == 0
@@ -55,7 +53,7 @@ class Write:
 
 @dataclass(slots=True)
 class Result:
-    """What statements did."""
+    """The combined result of a batch; `done` holds the indexes of the successful statements."""
 
     inserted: int = 0
     matched: int = 0
@@ -68,7 +66,7 @@ class Result:
 
 
 def reply_of(kind: str, result: Result) -> Document:
-    """Make the reply of an insert, update or delete command."""
+    """Build the reply to an `insert`, `update` or `delete` command."""
     if kind == "insert":
         reply: Document = {"n": _number(result.inserted)}
     elif kind == "delete":

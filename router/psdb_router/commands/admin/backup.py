@@ -1,4 +1,4 @@
-"""What `psdb backup` asks of the members behind a router."""
+"""Internal commands through which `psdb backup` reaches the shards behind a router."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _MEMBER = Field("member", "string", required=True)
 
 
 async def run_on_member(request: Request[Router]) -> Reply:
-    """Run a command of a backup on the config server or the shard that `member` names."""
+    """Run a backup command on the config server or shard that `member` names."""
     name = request.args["member"]
     router = request.node
     routing = router.routing
@@ -44,6 +44,6 @@ COMMANDS = (
         (_MEMBER, Field("file", "count", required=True), Field("offset", "count", required=True)),
         target="int",
         admin_only=True,
-        help="Internal: a piece of a backup.",
+        help="Internal: read part of a backup.",
     ),
 )

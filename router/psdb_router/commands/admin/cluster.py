@@ -1,4 +1,4 @@
-"""Commands about the whole cluster: databases of all shards, operations, shards, sessions."""
+"""Cluster-wide listing and control commands: databases, shards, operations and sessions."""
 
 from __future__ import annotations
 
@@ -76,17 +76,15 @@ async def list_databases(request: Request[Router]) -> Reply:
 
 
 async def list_shards(request: Request[Router]) -> Reply:
-    """Return the rows of `config.shards`."""
     return {"shards": await request.node.routing.shard_rows()}
 
 
 async def is_dbgrid(request: Request[Router]) -> Reply:
-    """Tell that this is a router."""
     return {"isdbgrid": 1, "hostname": request.node.host}
 
 
 async def replica_set_status(_request: Request[Router]) -> Reply:
-    """Refuse `replSetGetStatus` in the words by which clients tell a router."""
+    """Reject `replSetGetStatus` with the error by which clients recognize a mongos."""
     raise MongoError(
         Code.COMMAND_FAILED,
         "replSetGetStatus is not supported through mongos",
@@ -95,14 +93,14 @@ async def replica_set_status(_request: Request[Router]) -> Reply:
 
 
 async def end_sessions(request: Request[Router]) -> Reply:
-    """End sessions here and on the shards."""
+    """End sessions on the router and on every shard."""
     await end_here(request)
     await _sessions_on_shards(request)
     return {}
 
 
 async def kill_sessions(request: Request[Router]) -> Reply:
-    """Kill sessions' operations and cursors here and on the shards."""
+    """Kill the operations and cursors of sessions, on the router and on every shard."""
     await kill_here(request)
     await _sessions_on_shards(request)
     return {}
@@ -112,7 +110,8 @@ async def _sessions_on_shards(request: Request[Router]) -> None:
     command: Document = {request.command.name: request.target}
     account = request.connection.account
     if request.command.name == "killSessions" and not request.target and account is not None:
-        command = {"killAllSessionsByPattern": [{"uid": Binary(account.digest)}]}  # its own
+        # An empty list means the sessions of the current user.
+        command = {"killAllSessionsByPattern": [{"uid": Binary(account.digest)}]}
     for _name, channel in await request.node.routing.shards():
         await channel.command("admin", command)
 
@@ -131,7 +130,10 @@ async def current_op(request: Request[Router]) -> Reply:
 
 
 async def _operations(router: Router, options: Document) -> list[Document]:
-    """Return all operations; a shard's are numbered `shard:opid`. `localOps`: the router's own."""
+    """Return the cluster's operations, or only the router's with `localOps`.
+
+    A shard's operations have ids of the form `shard:opid`.
+    """
     local = bool(options.get("localOps"))
     rows = operation_rows(router, options, forwarded=local)
     if local:
@@ -150,13 +152,13 @@ async def _operations(router: Router, options: Document) -> list[Document]:
             if "client" in row:
                 labeled["client_s"] = labeled.pop("client")
             rows.append(labeled)
-    if any(row.get("shard") == "config" for row in rows):  # they are a shard too
+    if any(row.get("shard") == "config" for row in rows):  # the config server is also a shard
         return rows
     return rows + await _coordinators(router)
 
 
 async def _coordinators(router: Router) -> list[Document]:
-    """Return the changes of the catalog under way: the config servers drive them."""
+    """Return the running DDL coordinators, which live on the config server."""
     config = router.routing.config
     if config.lacks_primary():
         return []
@@ -169,7 +171,7 @@ async def _coordinators(router: Router) -> list[Document]:
 
 
 async def kill_op(request: Request[Router]) -> Reply:
-    """Kill an operation by the number `currentOp` shows: `shard:opid`, or the router's own."""
+    """Kill an operation by its `currentOp` id: `shard:opid`, or a number for the router's own."""
     op = request.body.get("op", MISSING)
     if type(op) is str:
         name, _, number = op.rpartition(":")
@@ -186,7 +188,7 @@ async def kill_op(request: Request[Router]) -> Reply:
 
 
 async def aggregate_on_shards(request: Request[Router]) -> Reply:
-    """Run a pipeline whose first stage tells of the servers themselves, on all of them."""
+    """Run a pipeline whose first stage reports on the cluster rather than on a collection."""
     from psdb_query.pipeline_compiler import compile_pipeline
     from psdb_router.pipelines.row_ports import run_over_rows
 
@@ -240,8 +242,8 @@ COMMANDS = (
         "currentOp", current_op, admin_only=True, strict=False, help="List running operations."
     ),
     Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
-    Command("isdbgrid", is_dbgrid, help="Tell that this is a router."),
-    Command("killOp", kill_op, strict=False, admin_only=True, help="Ask an operation to stop."),
+    Command("isdbgrid", is_dbgrid, help="Confirm that this server is a router."),
+    Command("killOp", kill_op, strict=False, admin_only=True, help="Interrupt an operation."),
     Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
     Command(
         "listDatabases",
@@ -261,6 +263,6 @@ COMMANDS = (
         replica_set_status,
         admin_only=True,
         strict=False,
-        help="Of members only.",
+        help="Not supported on a router.",
     ),
 )

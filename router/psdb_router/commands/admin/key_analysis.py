@@ -1,4 +1,4 @@
-"""`analyzeShardKey`: where the sampled queries would go under a key."""
+"""`analyzeShardKey` and `configureQueryAnalyzer`: how sampled queries would be routed by a key."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 
 async def configure(request: Request[Router]) -> Reply:
-    """`configureQueryAnalyzer`: this router follows at once, others with their next report."""
+    """Configure query sampling; other routers apply the change at their next heartbeat."""
     reply = await on_config(request)
     await request.node.heartbeat.send()
     return reply
 
 
 async def analyze(request: Request[Router]) -> Reply:
-    """`analyzeShardKey`."""
+    """Add the read and write distributions to the config server's analysis of a key."""
     router, reply = request.node, await on_config(request)
     ranges = reply.pop("ranges", None)
     if ranges is None:
@@ -37,7 +37,7 @@ async def analyze(request: Request[Router]) -> Reply:
     pattern = KeyPattern(request.body["key"])
     reads, writes = (Distribution(router.contexts, pattern, ranges["cuts"]) for _ in range(2))
     for row in await router.sampler.saved({"collectionUuid": ranges["uuid"]}):
-        with suppress(MongoError):  # its shard has refused it too
+        with suppress(MongoError):  # the sampled query was invalid
             (reads if row["cmdName"] in READS else writes).add(row["cmdName"], row["cmd"])
         await request.op.checkpoint(1)
     extra_kinds = ("ShardKeyUpdates", "SingleWritesWithoutShardKey", "MultiWritesWithoutShardKey")
@@ -49,7 +49,7 @@ async def analyze(request: Request[Router]) -> Reply:
 
 
 class Distribution:
-    """Counts queries by how many ranges of a key they are for, and by which."""
+    """Counts sampled queries by the number of key ranges that they target, and by range."""
 
     def __init__(self, contexts: QueryContexts, pattern: KeyPattern, cuts: list[Document]) -> None:
         self._contexts = contexts
@@ -59,7 +59,6 @@ class Distribution:
         self._counts: Counter[str] = Counter()
 
     def add(self, name: str, command: Document) -> None:
-        """Count a command."""
         statement = (
             _first(command.get(STATEMENT_FIELDS[name])) if name in STATEMENT_FIELDS else command
         )
@@ -92,7 +91,7 @@ class Distribution:
     def report(
         self, suffix: str, commands: tuple[str, ...], extra_kinds: tuple[str, ...]
     ) -> Document:
-        """Return the counts as the reply has them."""
+        """Return the `readDistribution` or `writeDistribution` document."""
         sizes = {name: Int64(self._counts[name]) for name in commands}
         total = sum(sizes.values())
         report: Document = {"sampleSize": {"total": Int64(total), **sizes}}
@@ -111,7 +110,7 @@ def _first(rows: Any) -> Document:
 
 
 def _written(update: Any) -> list[str]:
-    """Return the paths that an update's operators or stages name."""
+    """Return the paths that an update's operators or pipeline stages modify."""
     steps = update if type(update) is list else [update]
     return [
         path
@@ -130,7 +129,7 @@ COMMANDS = (
         target="string",
         admin_only=True,
         strict=False,
-        help="Tell how good a shard key would be.",
+        help="Evaluate a candidate shard key.",
     ),
     Command(
         "configureQueryAnalyzer",

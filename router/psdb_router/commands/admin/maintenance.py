@@ -1,4 +1,4 @@
-"""Maintenance of the whole cluster: `fsync` and its lock, profiling, what all shards are told."""
+"""Cluster-wide maintenance commands: `fsync` and its lock, `profile`, `appendOplogNote`."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_m
 from psdb_server.dispatch.command import Command, Reply, Request
 
 CONFIG: str = "config"
-"""The config server's name beside those of the shards."""
+"""The shard name under which the config server is listed."""
 
 
 async def fsync(request: Request[Router]) -> Reply:
-    """Have every shard write everything to its data files; with lock, lock them all."""
+    """Flush every shard to its data files, or lock the cluster against writes."""
     router = request.node
     if request.args.get("lock"):
         return await _lock(request)
@@ -53,7 +53,7 @@ async def _lock(request: Request[Router]) -> Reply:
 
 
 async def fsync_unlock(request: Request[Router]) -> Reply:
-    """Take back one lock of every shard and of the config server."""
+    """Release one `fsync` lock on the config server and on every shard."""
     count = 0
     failure: MongoError | None = None
     for _name, channel in await _all_servers(request):
@@ -68,18 +68,17 @@ async def fsync_unlock(request: Request[Router]) -> Reply:
 
 
 async def compact(_request: Request[Router]) -> Reply:
-    """Refuse what is done to one member after the other."""
+    """Reject `compact`, which must be run on each member directly."""
     raise MongoError(Code.COMMAND_NOT_SUPPORTED, "compact not allowed through mongos")
 
 
 async def lock_info(request: Request[Router]) -> Reply:
-    """Tell what every shard says of its locks."""
     replies = await request.node.routing.broadcast("admin", {"lockInfo": 1})
     return {"raw": {shard: {"lockInfo": reply["lockInfo"], "ok": 1.0} for shard, reply in replies}}
 
 
 async def profile(request: Request[Router]) -> Reply:
-    """Tell or change what the router logs as slow; a router has no collection to profile into."""
+    """Get or set the slow-operation log settings; a router has no profiler collection."""
     router, args = request.node, request.args
     level: int = CHECKS["int"](request.target, "profile.profile")
     if level not in (-1, 0):
@@ -100,7 +99,7 @@ async def profile(request: Request[Router]) -> Reply:
 
 
 async def append_oplog_note(request: Request[Router]) -> Reply:
-    """Have every shard log a note, later than all that this router has heard of."""
+    """Write a no-op entry on every shard, later than any cluster time this router has seen."""
     router, body = request.node, request.body
     names = ("data", "maxClusterTime", "writeConcern")
     given: Document = {key: body[key] for key in names if key in body}
@@ -122,26 +121,22 @@ COMMANDS = (
         write_concern=True,
         help="Add a no-op entry to the oplog of every shard.",
     ),
-    Command("compact", compact, strict=False, help="Of members only."),
+    Command("compact", compact, strict=False, help="Not supported on a router."),
     Command(
         "fsync",
         fsync,
         FSYNC_FIELDS,
         admin_only=True,
-        help="Have every shard write everything to its data files; with lock, keep writes out.",
+        help="Flush every shard to its data files; with lock, also block writes.",
     ),
     Command(
-        "fsyncUnlock",
-        fsync_unlock,
-        strict=False,
-        admin_only=True,
-        help="Let writes in again after fsync.",
+        "fsyncUnlock", fsync_unlock, strict=False, admin_only=True, help="Release an fsync lock."
     ),
-    Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
+    Command("lockInfo", lock_info, admin_only=True, help="List held and pending locks."),
     Command(
         "profile",
         profile,
         (Field("slowms", "int"), Field("sampleRate", "number"), Field("filter", "any")),
-        help="Change what the router logs as slow.",
+        help="Configure the router's slow-operation log.",
     ),
 )

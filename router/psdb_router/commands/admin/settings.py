@@ -1,7 +1,7 @@
-"""Settings of the whole cluster: kept on the config server, told to every shard.
+"""Commands for cluster-wide settings, which the config server stores and every shard copies.
 
-The config server comes first: what it refuses reaches no shard. A shard that cannot be reached
-fails the command, which may be run again; one that joins later is told what is in force.
+The config server runs a command first, so a value that it rejects reaches no shard. An unreachable
+shard fails the command, which can then be repeated. A new shard receives the current settings.
 """
 
 from __future__ import annotations
@@ -34,19 +34,18 @@ _SHAPES: Final = {"_id": "querySettings"}
 
 
 def command_of(request: Request[Router]) -> Document:
-    """Return a command without its generic arguments, to be sent on."""
+    """Return the client's command without its generic arguments."""
     body = request.body
     return {name: value for name, value in body.items() if name not in GENERIC_FIELDS}
 
 
 async def run_on_config(request: Request[Router]) -> Reply:
-    """Have the config server answer."""
     config = request.node.routing.config
     return without_times(await config.command("admin", command_of(request)))
 
 
 async def run_everywhere(request: Request[Router]) -> Reply:
-    """Run a command on the config server, then on every shard; return the former's answer."""
+    """Run a command on the config server, then on every shard; return the first reply."""
     router, command = request.node, command_of(request)
     reply = await router.routing.config.command("admin", command)
     for _name, channel in await router.routing.shards():
@@ -55,7 +54,7 @@ async def run_everywhere(request: Request[Router]) -> Reply:
 
 
 async def copy_settings_to(router: Router, channel: Shard) -> None:
-    """Tell a shard that joins what the cluster is set to."""
+    """Apply the cluster's current settings to a newly added shard."""
     config = router.routing.config
     concerns = await config.command("admin", {"getDefaultRWConcern": 1})
     command: Document = {
@@ -67,7 +66,7 @@ async def copy_settings_to(router: Router, channel: Shard) -> None:
         await channel.command("admin", {"setDefaultRWConcern": 1, **command})
     found = await config.command("admin", {"getClusterParameter": "*"})
     for row in found["clusterParameters"]:
-        if row["clusterParameterTime"] != Timestamp(0, 0):  # somebody set it
+        if row["clusterParameterTime"] != Timestamp(0, 0):  # it has been set explicitly
             value = {
                 name: item
                 for name, item in row.items()
@@ -90,21 +89,21 @@ async def copy_settings_to(router: Router, channel: Shard) -> None:
 
 
 async def validate_db_metadata(request: Request[Router]) -> Reply:
-    """Collect what the shards say of their databases."""
+    """Collect the Stable API violations that the shards report."""
     command = command_of(request)
     replies = await request.node.routing.broadcast(request.db, command)
     return {"apiVersionErrors": [row for _, reply in replies for row in reply["apiVersionErrors"]]}
 
 
 async def kill_all_sessions(request: Request[Router]) -> Reply:
-    """Kill users' sessions here and on the shards."""
+    """Kill the sessions of the given users, on the router and on every shard."""
     await kill_all_here(request)
     await _run_on_shards(request)
     return {}
 
 
 async def kill_all_sessions_by_pattern(request: Request[Router]) -> Reply:
-    """Kill the sessions that patterns match, here and on the shards."""
+    """Kill the sessions that match the patterns, on the router and on every shard."""
     await kill_matching_here(request)
     await _run_on_shards(request)
     return {}
@@ -128,28 +127,28 @@ COMMANDS = (
         OMIT_IN_FTDC,
         strict=False,
         admin_only=True,
-        help="Return settings of the whole cluster.",
+        help="Return cluster parameters.",
     ),
     Command(
         "getDefaultRWConcern",
         run_on_config,
         IN_MEMORY,
         admin_only=True,
-        help="Return the concerns of commands that name none.",
+        help="Return the default read and write concerns.",
     ),
     Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
     Command(
         "killAllSessionsByPattern",
         kill_all_sessions_by_pattern,
         strict=False,
-        help="Kill the sessions that patterns match.",
+        help="Kill the sessions that match the given patterns.",
     ),
     Command(
         "removeQuerySettings",
         run_everywhere,
         admin_only=True,
         write_concern=True,
-        help="Forget what was set for the queries of a shape.",
+        help="Remove the settings of a query shape.",
     ),
     Command(
         "setClusterParameter",
@@ -157,7 +156,7 @@ COMMANDS = (
         target="object",
         strict=False,
         admin_only=True,
-        help="Change a setting of the whole cluster.",
+        help="Set a cluster parameter.",
     ),
     Command(
         "setDefaultRWConcern",
@@ -165,7 +164,7 @@ COMMANDS = (
         DEFAULT_CONCERNS,
         admin_only=True,
         write_concern=True,
-        help="Set the concerns of commands that name none.",
+        help="Set the default read and write concerns.",
     ),
     Command(
         "setFeatureCompatibilityVersion",
@@ -174,7 +173,7 @@ COMMANDS = (
         target="text",
         admin_only=True,
         write_concern=True,
-        help="Confirm the version whose features are used.",
+        help="Set the feature compatibility version.",
     ),
     Command(
         "setQuerySettings",
@@ -182,7 +181,7 @@ COMMANDS = (
         (Field("settings", "object", required=True),),
         admin_only=True,
         write_concern=True,
-        help="Set indexes and rejection for the queries of a shape.",
+        help="Set index hints or rejection for a query shape.",
     ),
     Command(
         "setUserWriteBlockMode",
@@ -190,12 +189,12 @@ COMMANDS = (
         WRITE_BLOCK,
         admin_only=True,
         write_concern=True,
-        help="Refuse or take users' writes.",
+        help="Block or unblock user writes.",
     ),
     Command(
         "validateDBMetadata",
         validate_db_metadata,
         METADATA,
-        help="Tell what the Stable API could not use.",
+        help="List metadata that is incompatible with the Stable API.",
     ),
 )

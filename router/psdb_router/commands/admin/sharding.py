@@ -1,4 +1,4 @@
-"""`sh.*`: commands about sharding that the config server carries out, and the router's own."""
+"""Sharding administration commands (`sh.*`), most of which the config server runs."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from psdb_server.sessions.cursors import BatchSource, batch_size_of
 
 
 async def on_config(request: Request[Router]) -> Document:
-    """Have the config server carry a command out, then forget what it may have changed."""
+    """Run a command on the config server, then invalidate the placements it may have changed."""
     router = request.node
     passthrough = Passthrough.of(request)
     command = passthrough.command_fields() | passthrough.for_internal("writeConcern")
@@ -49,7 +49,7 @@ async def on_config(request: Request[Router]) -> Document:
 
 
 async def _without_buckets(router: Router, command: Document) -> Document:
-    """Return a command on the chunks of MongoDB's buckets as one on those of the measurements."""
+    """Translate a chunk command on `system.buckets` into one on the time-series collection."""
     verb = next(iter(command))
     ns = command[verb].replace(f".{BUCKETS}", ".", 1)
     placement = await router.routing.find(*split_namespace(ns))
@@ -73,12 +73,12 @@ async def _without_buckets(router: Router, command: Document) -> Document:
 
 
 def config_address(router: Router) -> str | None:
-    """Return where this router was told the config servers are; None within one process."""
+    """Return the router's `configDB` setting, or None in a single-process cluster."""
     return router.options.get("sharding", {}).get("configDB")  # type: ignore[no-any-return]
 
 
 async def flush(request: Request[Router]) -> Reply:
-    """`flushRouterConfig`: forget a collection, a database, or everything."""
+    """`flushRouterConfig`: invalidate one collection, one database, or the whole cache."""
     routing = request.node.routing
     target = request.target
     if type(target) is str and "." in target:
@@ -91,7 +91,7 @@ async def flush(request: Request[Router]) -> Reply:
 
 
 async def shard_map(request: Request[Router]) -> Reply:
-    """`getShardMap`: hosts by shard, shards by host."""
+    """`getShardMap`: return the hosts of each shard and the shard of each host."""
     router = request.node
     shards = await router.routing.shards()
     config = router.routing.config.follow() or config_address(router) or CONFIG_IN_PROCESS
@@ -104,7 +104,7 @@ async def shard_map(request: Request[Router]) -> Reply:
 
 
 async def shard_version(request: Request[Router]) -> Reply:
-    """`getShardVersion`: the version of a collection as this router knows it."""
+    """`getShardVersion`: return the version of a collection in this router's cache."""
     db, name = split_namespace(str(request.target))
     placement = await request.node.routing.find(db, name)
     if not isinstance(placement, ChunkMap):
@@ -120,7 +120,7 @@ async def shard_version(request: Request[Router]) -> Reply:
 
 
 async def check_metadata(request: Request[Router]) -> Reply:
-    """`checkMetadataConsistency`: a cursor over what is inconsistent."""
+    """`checkMetadataConsistency`: return a cursor over the inconsistencies."""
     router = request.node
     size = batch_size_of(request.args.get("cursor", {}))
     reply = await router.routing.config.command("admin", {"_configsvrCheckMetadata": 1})
@@ -139,7 +139,7 @@ async def check_metadata(request: Request[Router]) -> Reply:
 def _with_cursor(
     router: Router, request: Request[Router], ns: str, rows: list[Document], size: int
 ) -> Document:
-    """Answer with the first rows, and with a cursor for the rest."""
+    """Return the first `size` rows, and register a cursor for the rest."""
     cursor_id = 0
     if len(rows) > size or not size:
 
@@ -159,7 +159,7 @@ def _is_about(ns: str, request: Request[Router]) -> bool:
 
 
 async def _index_differences(router: Router, request: Request[Router]) -> list[Document]:
-    """Return what differs among the indexes that the shards of a sharded collection have."""
+    """Return the index inconsistencies between the shards of each sharded collection."""
     reply = await router.routing.config.command(
         "config", {"find": "collections", "sort": {"_id": 1}, "batchSize": 1_000_000}
     )
@@ -182,13 +182,9 @@ async def _index_differences(router: Router, request: Request[Router]) -> list[D
 
 
 def differences(ns: str, uuid: Any, indexes: dict[str, list[Document]]) -> list[Document]:
-    """Return a row for each index, by name, that not all shards have alike.
+    """Return an inconsistency for each index that is missing or differs on some shard.
 
-    Args:
-        ns: The collection.
-        uuid: Of the collection, as its row has it.
-        indexes: The specifications that each shard has.
-
+    `indexes` maps each shard to its index specifications.
     """
     by_name: dict[str, dict[str, Document]] = {}
     for shard, specs in indexes.items():
@@ -222,7 +218,7 @@ def differences(ns: str, uuid: Any, indexes: dict[str, list[Document]]) -> list[
 
 
 async def data_distribution(router: Router) -> list[Document]:
-    """Make the rows of `$shardedDataDistribution`."""
+    """Return the rows of `$shardedDataDistribution`."""
     rows: dict[str, Document] = {}
     for shard, reply in await router.routing.broadcast("admin", {"_shardsvrOrphans": 1}):
         for part in reply["collections"]:
@@ -242,65 +238,71 @@ async def data_distribution(router: Router) -> list[Document]:
 
 
 def _config(name: str, text: str, target: str = "string") -> Command:
-    # The config server checks the fields: it has the command itself.
+    # Not strict, because the config server runs the same command and checks its fields.
     return Command(
         name, on_config, target=target, admin_only=True, strict=False, write_concern=True, help=text
     )
 
 
 COMMANDS = (
-    _config("abortMoveCollection", "End a moveCollection."),
-    _config("abortReshardCollection", "End a reshardCollection."),
-    _config("abortUnshardCollection", "End an unshardCollection."),
+    _config("abortMoveCollection", "Abort a moveCollection."),
+    _config("abortReshardCollection", "Abort a reshardCollection."),
+    _config("abortUnshardCollection", "Abort an unshardCollection."),
     _config("addShard", "Register a shard."),
-    _config("addShardToZone", "Put a shard into a zone."),
-    _config("balancerCollectionStatus", "Whether a collection is balanced."),
-    _config("balancerStart", "Switch the balancer on.", "any"),
-    _config("balancerStatus", "Whether the balancer is on.", "any"),
-    _config("balancerStop", "Switch the balancer off.", "any"),
+    _config("addShardToZone", "Add a shard to a zone."),
+    _config("balancerCollectionStatus", "Report whether a collection is balanced."),
+    _config("balancerStart", "Enable the balancer.", "any"),
+    _config("balancerStatus", "Report the state of the balancer.", "any"),
+    _config("balancerStop", "Disable the balancer.", "any"),
     Command(
         "checkMetadataConsistency",
         check_metadata,
         (Field("cursor", "object"), Field("checkIndexes", "safe bool")),
         target="any",
-        help="What is inconsistent in the catalog.",
+        help="List inconsistencies in the sharding metadata.",
     ),
-    _config("cleanupReshardCollection", "See that a resharding has left nothing."),
-    _config("clearJumboFlag", "Let a chunk be moved again."),
-    _config("commitReshardCollection", "Hold writes back until a resharding is done."),
-    _config("configureCollectionBalancing", "Settings of the balancer for a collection."),
+    _config("cleanupReshardCollection", "Clean up after a failed resharding."),
+    _config("clearJumboFlag", "Clear the jumbo flag of a chunk."),
+    _config("commitReshardCollection", "Block writes and finish a resharding."),
+    _config("configureCollectionBalancing", "Configure the balancer for a collection."),
     _config("enableSharding", "Create a database."),
     Command(
         "flushRouterConfig",
         flush,
         target="any",
         admin_only=True,
-        help="Forget what this router knows of the routing.",
+        help="Clear this router's routing cache.",
     ),
-    Command("getShardMap", shard_map, target="any", admin_only=True, help="Hosts of the shards."),
+    Command(
+        "getShardMap",
+        shard_map,
+        target="any",
+        admin_only=True,
+        help="List the hosts of each shard.",
+    ),
     Command(
         "getShardVersion",
         shard_version,
         (Field("fullMetadata", "safe bool"),),
         target="string",
         admin_only=True,
-        help="The version of a collection.",
+        help="Return the shard version of a collection.",
     ),
     _config("mergeAllChunksOnShard", "Merge a shard's chunks."),
-    _config("mergeChunks", "Merge neighbouring chunks."),
+    _config("mergeChunks", "Merge adjacent chunks."),
     _config("moveChunk", "Move a chunk to another shard."),
     _config("moveCollection", "Move an unsharded collection."),
     _config("movePrimary", "Move a database's primary shard."),
     _config("moveRange", "Move a range to another shard."),
     _config("refineCollectionShardKey", "Add fields to a shard key."),
-    _config("removeShard", "Drain a shard and take it out."),
-    _config("removeShardFromZone", "Take a shard out of a zone."),
-    _config("reshardCollection", "Give a collection another shard key."),
-    _config("setAllowMigrations", "Whether chunks of a collection may move."),
+    _config("removeShard", "Drain and remove a shard."),
+    _config("removeShardFromZone", "Remove a shard from a zone."),
+    _config("reshardCollection", "Change the shard key of a collection."),
+    _config("setAllowMigrations", "Allow or forbid migrations of a collection."),
     _config("shardCollection", "Shard a collection."),
     _config("split", "Split a chunk."),
     _config("transitionFromDedicatedConfigServer", "Make the config servers a shard.", "any"),
-    _config("transitionToDedicatedConfigServer", "Drain the config servers of users' data.", "any"),
-    _config("unshardCollection", "Gather a collection on one shard."),
+    _config("transitionToDedicatedConfigServer", "Move user data off the config servers.", "any"),
+    _config("unshardCollection", "Move a sharded collection onto one shard."),
     _config("updateZoneKeyRange", "Assign a range of keys to a zone."),
 )

@@ -11,7 +11,7 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 
 async def on_config(request: Request[Router]) -> Reply:
-    """Have the config server run a command about users or roles."""
+    """Run a user or role command on the config server, and invalidate the cached privileges."""
     router = request.node
     command = {name: value for name, value in request.body.items() if name not in GENERIC_FIELDS}
     try:
@@ -49,7 +49,13 @@ COMMANDS = (
         for name in (*_TEXT, *_OTHERS)
     ),
     *(
-        Command(name, on_config, strict=False, read_concern=True, help="Tell of users or roles.")
+        Command(
+            name,
+            on_config,
+            strict=False,
+            read_concern=True,
+            help="Return information about users or roles.",
+        )
         for name in ("rolesInfo", "usersInfo")
     ),
 )

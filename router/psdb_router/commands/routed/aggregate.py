@@ -16,7 +16,7 @@ from psdb_server.dispatch.command import Request
 
 
 async def aggregate(request: Request[Router]) -> Any:
-    """Send a pipeline to its shard, or run it over several; one that writes creates databases."""
+    """Choose where a pipeline runs; create the databases that `$out` or `$merge` needs."""
     router, body, db = request.node, request.body, request.db
     pipeline = body.get("pipeline")
     if type(pipeline) is not list or not pipeline or type(pipeline[-1]) is not dict:
@@ -26,7 +26,7 @@ async def aggregate(request: Request[Router]) -> Any:
 
         return await open_stream(request)
     first = next(iter(pipeline[0]), "") if type(pipeline[0]) is dict else ""
-    # None of these stages is in the Stable API: the shard's refusal will do for a strict client.
+    # These stages are not in the Stable API, so for a strict client a shard reports the error.
     local = first in _CLUSTER_STAGES or (first in _SERVER_STAGES and db in ("admin", "config"))
     if local and not body.get("apiStrict"):
         from psdb_router.commands.admin.cluster import aggregate_on_shards
@@ -50,7 +50,7 @@ async def aggregate(request: Request[Router]) -> Any:
 
 
 async def _needs_router(routing: RoutingTable, db: str, pipeline: Any, source: Target) -> bool:
-    """Tell whether a pipeline over an unsharded collection touches what is not on its shard."""
+    """Return whether a pipeline on an unsharded collection uses data outside its shard."""
     names = foreign_names(pipeline, db)
     if not names:
         return False
@@ -64,13 +64,13 @@ async def _needs_router(routing: RoutingTable, db: str, pipeline: Any, source: T
             or (target.exists and target.shard != source.shard)
         ):
             return True
-        if source.is_foreign and other_db != db:  # a lease is for one database
+        if source.is_foreign and other_db != db:  # a lease covers only one database
             return True
     return False
 
 
 async def map_reduce(request: Request[Router]) -> Any:
-    """Send it to its shard, or run it here when input or output are not there as a whole."""
+    """Run `mapReduce` on the router unless its input and output are on a single shard."""
     router, body, db = request.node, request.body, request.db
     name, out = body["mapReduce"], body.get("out")
     placement = await router.routing.find(db, name if type(name) is str else "", create=True)
@@ -90,7 +90,7 @@ async def map_reduce(request: Request[Router]) -> Any:
 
 async def aggregate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run a pipeline over a sharded collection."""
-    if type(request.body.get("pipeline")) is not list:  # which a shard refuses
+    if type(request.body.get("pipeline")) is not list:  # a shard reports the error
         return await request.node.forwarder.forward_to(request, chunk_map.owners[0], chunk_map)
     from psdb_router.commands.routed import split_pipelines
 

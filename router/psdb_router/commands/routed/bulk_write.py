@@ -25,7 +25,6 @@ from psdb_wire.frames import BODY_AT, Message
 
 
 async def bulk_write(request: Request[Router]) -> Any:
-    """Run a bulkWrite: as it came on one shard, else operation by operation."""
     router, message = request.node, request.message
     body = dict(request.body)
     _decode_sequence(body, message, "nsInfo")
@@ -54,9 +53,9 @@ async def bulk_write(request: Request[Router]) -> Any:
             return reply
         for namespace in namespaces:
             router.routing.forget(namespace[0])
-        # Only statements of a session may go out again: those that are done are known as such.
+        # Only a retryable write may be rerun, because the shard skips its executed statements.
         code = Code.STALE_CONFIG if "txnNumber" in body else Code.QUERY_PLAN_KILLED
-        raise MongoError(code, "a collection of the bulkWrite was sharded or moved meanwhile")
+        raise MongoError(code, "a collection was sharded or moved during the bulkWrite")
     _decode_sequence(body, message, "ops")
     operations = body.get("ops")
     if type(operations) is not list or len(namespaces) != len(rows) or not operations:
@@ -92,7 +91,7 @@ _KINDS: Final = ("insert", "update", "delete")
 
 
 async def _by_operation(request: Request[Router], namespaces: list[tuple[str, str]]) -> RawReply:
-    """Run runs of operations of one kind on one collection, and make the rows of results."""
+    """Run the operations in groups of one kind and namespace, and build the result rows."""
     router, body = request.node, request.body
     passthrough = Passthrough.of(request)
     options = passthrough.command_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
@@ -117,21 +116,22 @@ async def _by_operation(request: Request[Router], namespaces: list[tuple[str, st
     return await _reply(request, rows, counts)
 
 
-def _run_of(operations: list[Any], at: int, namespaces: int) -> tuple[str, int, int]:
-    """Return kind and namespace of an operation, and where those like it end.
+def _run_of(operations: list[Any], at: int, namespace_count: int) -> tuple[str, int, int]:
+    """Return the kind and namespace of the operation at `at`, and the end of its group.
 
-    Inserts go together; an update or delete by itself, as its row tells its own counts.
+    Consecutive inserts form a group. An update or delete runs alone, because its result row reports
+    its own counts.
     """
     first = operations[at]
     kind = next(iter(first), "") if type(first) is dict else ""
     if kind not in _KINDS:
         raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
     namespace = first[kind]
-    if type(namespace) not in (int, Int64) or not 0 <= namespace < namespaces:
+    if type(namespace) not in (int, Int64) or not 0 <= namespace < namespace_count:
         raise MongoError(
             Code.BAD_VALUE,
-            f"BulkWrite ops entry has an invalid nsInfo index {namespace}. Expected a value between "
-            f"0 and {namespaces - 1}.",
+            f"BulkWrite ops entry has an invalid nsInfo index {namespace}. Expected a value "
+            f"between 0 and {namespace_count - 1}.",
         )
     end = at + 1
     while kind == "insert" and end < len(operations) and end - at < 1000:
@@ -143,7 +143,7 @@ def _run_of(operations: list[Any], at: int, namespaces: int) -> tuple[str, int, 
 
 
 def _write(kind: str, index: int, operation: Document) -> Write:
-    """Make a statement of an operation."""
+    """Convert a `bulkWrite` operation into a statement of an insert, update or delete."""
     if kind == "insert":
         document = operation.get("document")
         if type(document) is not dict:
@@ -177,7 +177,7 @@ def _write(kind: str, index: int, operation: Document) -> Write:
 
 
 def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]) -> list[Document]:
-    """Make the rows of results of some operations, and count."""
+    """Return the result rows of a group of operations, and add its totals to `counts`."""
     errors = dict(result.errors)
     upserted = {row["index"]: row["_id"] for row in result.upserted}
     rows: list[Document] = []
@@ -217,11 +217,11 @@ async def _reply(
     ns = "admin.$cmd.bulkWrite"
     raws = [bson_codec.encode(row) for row in rows]
 
-    async def attempt() -> Any:
+    async def batches() -> Any:
         if raws:
             yield raws
 
-    source = BatchSource(attempt())
+    source = BatchSource(batches())
     size = batch_size_of(request.body.get("cursor", {}), max(1, len(raws)))
     lsid = request.op.lsid
     cursor = Cursor(0, ns, source, lsid)

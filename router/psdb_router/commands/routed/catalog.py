@@ -1,4 +1,4 @@
-"""Commands on collections and databases as wholes: create, drop, indexes, sizes, explain."""
+"""DDL, statistics and `explain` commands on collections and databases."""
 
 from __future__ import annotations
 
@@ -40,16 +40,13 @@ async def run_on_shards(
     done: list[str] | None = None,
     versioned: bool = True,
 ) -> dict[str, Document]:
-    """Run a command on every shard of a collection; return the replies by shard.
+    """Run a command on the shards of a collection; return the replies by shard.
 
     Args:
-        request: The client's command.
-        found: Where its collection is.
-        command: What is run, without generic arguments; None for the client's command itself.
-        shards: On which shards, None for all that own a part.
-        done: Takes the shards where it went well, also when another one's error is raised.
-        versioned: It relies on what the router knows.
-
+        command: The command without generic arguments; by default the client's.
+        shards: The shards to run it on; by default all that own chunks.
+        done: Receives the shards that succeeded, even if another shard's error is raised.
+        versioned: Whether to attach shard versions.
     """
     router, passthrough = request.node, Passthrough.of(request)
     names = chunk_map.owners if shards is None else shards
@@ -64,7 +61,7 @@ async def run_on_shards(
             for name, channel in zip(names, channels, strict=True)
         ),
         return_exceptions=True,
-    )  # all have ended before an error is told
+    )  # wait for every shard before raising an error
     if done is not None:
         done += [
             name
@@ -82,7 +79,7 @@ async def run_on_shards(
 
 
 async def _with_primary(request: Request[Router], chunk_map: ChunkMap) -> list[str]:
-    """Return the owners and the primary shard, which has every collection of its database."""
+    """Return the owners plus the primary shard, which has every collection of its database."""
     primary = await request.node.routing.primary(request.db)
     return sorted({*chunk_map.owners, *([primary] if primary is not None else [])})
 
@@ -93,7 +90,7 @@ async def on_all(
     command: Document | None = None,
     done: list[str] | None = None,
 ) -> Document:
-    """Run a command everywhere; answer with the first shard's reply and all under `raw`."""
+    """Run a command on the owners and the primary shard; return the first reply, plus `raw`."""
     routing = request.node.routing
     parts = await run_on_shards(
         request, chunk_map, command, await _with_primary(request, chunk_map), done=done
@@ -103,7 +100,7 @@ async def on_all(
 
 
 async def refuse(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Raise 20 for a command that sharded collections do not take."""
+    """Raise IllegalOperation (20) for a command that sharded collections do not support."""
     raise MongoError(
         Code.ILLEGAL_OPERATION,
         f"can't do command: {request.command.name} on sharded collection: {chunk_map.ns}",
@@ -111,14 +108,14 @@ async def refuse(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 async def on_one(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Ask one shard, as all have the same."""
+    """Forward a command to one shard, because all would give the same answer."""
     return await request.node.forwarder.forward_to(
         request, chunk_map.owners[0], chunk_map, opens_cursor=True
     )
 
 
 async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Create indexes on all shards, or on none; a unique one must begin with the shard key."""
+    """Create indexes on all shards or on none; a unique index must begin with the shard key."""
     for spec in request.body.get("indexes", ()):
         if type(spec) is dict and spec.get("unique") and type(spec.get("key")) is dict:
             prefix = list(spec["key"])[: len(chunk_map.pattern.names)]
@@ -132,13 +129,13 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     try:
         return await on_all(request, chunk_map, done=done)
     except MongoError as error:
-        if done and error.code not in STALE_CODES:  # else all of it is sent again
+        if done and error.code not in STALE_CODES:  # a stale command is retried instead
             await _rollback(request, chunk_map, done)
         raise
 
 
 async def _listed(request: Request[Router], chunk_map: ChunkMap) -> list[Document]:
-    """Return the specifications of a sharded collection's indexes."""
+    """Return the index specifications of a sharded collection."""
     channel = await request.node.routing.shard(chunk_map.owners[0])
     reply = await Passthrough.of(request).run(
         channel, request.db, {"listIndexes": chunk_map.ns.partition(".")[2]}
@@ -148,22 +145,23 @@ async def _listed(request: Request[Router], chunk_map: ChunkMap) -> list[Documen
 
 
 async def _rollback(request: Request[Router], chunk_map: ChunkMap, shards: list[str]) -> None:
-    """Drop the indexes that some shards have made and another one has refused."""
+    """Drop the indexes that some shards created before another shard failed."""
     router, passthrough = request.node, Passthrough.of(request)
-    names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])  # some shard took them
+    # valid: a shard accepted them
+    names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])
     command: Document = {
         "_shardsvrTakeBackIndexes": chunk_map.ns.partition(".")[2],
         "indexes": list(names),
     }
     for shard in shards:
-        # One that is not to be reached keeps them: the error is told anyway.
+        # An unreachable shard keeps the indexes; the client gets the original error anyway.
         with contextlib.suppress(MongoError):
             channel = await router.routing.shard(shard)
             await passthrough.run(channel, request.db, command, chunk_map.routed(shard))
 
 
 async def drop_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Drop indexes on all shards, but the last one that serves the shard key."""
+    """Drop indexes on all shards, except the last index that supports the shard key."""
     if chunk_map.row.get("unsplittable"):
         return await on_all(request, chunk_map)
     specs = await _listed(request, chunk_map)
@@ -207,7 +205,11 @@ async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 async def drop(request: Request[Router]) -> Any:
-    """Have a collection's zones go; one that is sharded, unknown to this router, as a whole."""
+    """Drop through the config server unless the collection is cached as sharded.
+
+    The config server removes the collection's zones, and drops the collection itself if it is
+    tracked. Otherwise the command is forwarded to the primary shard.
+    """
     router, name, db = request.node, request.target, request.db
     if db == "config":
         raise MongoError(
@@ -239,12 +241,12 @@ async def drop_database(request: Request[Router]) -> Any:
 
 
 async def rename_collection(request: Request[Router]) -> Any:
-    """Rename a collection on its shard; the target's database must be on the same one."""
+    """Rename a collection; the target database must have the same primary shard."""
     router, source, target = request.node, request.target, request.body.get("to")
     if request.db != "admin" or type(source) is not str or type(target) is not str:
         return NotImplemented
     if not {"$", "\0"}.isdisjoint(source + target):
-        return NotImplemented  # no collection has such a name: a member says so
+        return NotImplemented  # a shard reports the invalid name
     source_db, source_name = split_namespace(source)
     target_db, target_name = split_namespace(target)
     if source_db == "admin":
@@ -278,7 +280,7 @@ async def rename_collection(request: Request[Router]) -> Any:
 
 
 async def validate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Validate every shard's part."""
+    """Validate a collection on each of its shards and combine the results."""
     parts = await run_on_shards(request, chunk_map)
     return {
         "ns": chunk_map.ns,
@@ -290,11 +292,11 @@ async def validate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any
     }
 
 
-# -- sizes -----------------------------------------------------------------------------------------
+# -- statistics ------------------------------------------------------------------------------------
 
 
 async def coll_stats(request: Request[Router]) -> Any:
-    """Return an unsharded collection's sizes, with the name of its shard."""
+    """Return the statistics of an unsharded collection, with the name of its shard."""
     name = request.target
     placement = await request.node.routing.find(request.db, name if type(name) is str else "")
     if isinstance(placement, ChunkMap):
@@ -309,9 +311,9 @@ async def coll_stats(request: Request[Router]) -> Any:
 async def _forward_and_rewrite(
     request: Request[Router], placement: Target, rewrite: Callable[[Document], Document]
 ) -> Any:
-    """Ask the one shard and tell its answer in the router's words; an error is told as it is."""
+    """Forward a command and rewrite a successful reply; return an error reply unchanged."""
     reply = await request.node.forwarder.forward(request, placement.channel, placement.routed)
-    assert reply is not None, "the command wants a reply"
+    assert reply is not None, "the command expects a reply"
     document = bson_codec.decode(reply[BODY_AT:])
     if document.get("ok") != 1.0:
         return reply
@@ -330,7 +332,7 @@ _SUMMED: Final = (
 
 
 async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Sum the sizes of the shards' parts."""
+    """Sum the statistics of a collection's shards."""
     parts = await run_on_shards(request, chunk_map)
     first = next(iter(parts.values()))
     sums: Document = {name: _sum(parts, name) for name in _SUMMED if name in first}
@@ -361,7 +363,7 @@ def _sum(parts: dict[str, Document], name: str) -> Any:
 
 
 async def db_stats(request: Request[Router]) -> Any:
-    """Sum a database's sizes over the shards, with each shard's own under `raw`."""
+    """Sum a database's statistics over the shards, and list each shard's under `raw`."""
     router, passthrough, db = request.node, Passthrough.of(request), request.db
     if db in ("admin", "config", "local"):
         targets = {"config": router.routing.config}
@@ -390,7 +392,7 @@ async def db_stats(request: Request[Router]) -> Any:
 
 
 async def data_size(request: Request[Router]) -> Any:
-    """Sum the sizes of a collection's documents."""
+    """Sum `dataSize` over the shards of a collection."""
     router, body = request.node, request.body
     if type(request.target) is not str:
         return NotImplemented
@@ -414,7 +416,7 @@ async def data_size(request: Request[Router]) -> Any:
 
 
 async def explain(request: Request[Router]) -> Any:
-    """Explain on the shards; show it as a mongos does, a pipeline on one shard as it is there."""
+    """Explain a command in the format of mongos; a single-shard pipeline's is not rewritten."""
     from psdb_router.reads.explain import merged, single_shard_explain
 
     router, body, db, inner = request.node, request.body, request.db, request.target

@@ -1,4 +1,4 @@
-"""`aggregate` with `$changeStream` on a router, and the getMores of such cursors."""
+"""Opens change streams (`aggregate` with `$changeStream`) and answers their getMores."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ _STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
 
 
 async def open_stream(request: Request[Router]) -> Any:
-    """Open a change stream: on the cluster's one shard, or merged here from those of all."""
+    """Open a change stream: forwarded if there is one shard, otherwise merged from all shards."""
     router, body = request.node, request.body
     shards = await router.routing.shards()
     if request.db in router.routing.foreign_databases:
         router.routing.forget(request.db)
-        return NotImplemented  # its engine has change streams, or says that it has none
+        return NotImplemented  # the other engine serves or rejects the stream
     check_not_foreign(router.routing, request.db, router.routing.returned_databases)
     _check_history(router, body)
     if len(shards) == 1:
@@ -55,7 +55,7 @@ async def open_stream(request: Request[Router]) -> Any:
     ports = router.pipeline_ports(Passthrough.of(request))
     ns = f"{request.db}.{name or '$cmd.aggregate'}"
     if pipeline.wanted.after is None and pipeline.wanted.start is None:
-        # "Now" is behind what was written through other routers: the replies tell the time.
+        # "Now" must follow writes made through other routers, so fetch each shard's time.
         for _, channel in shards:
             await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
     start = _start(router, pipeline)
@@ -73,7 +73,10 @@ def _preference(body: Document) -> Document:
 
 
 def _check_history(router: Router, body: Document) -> None:
-    """Raise 286 for a stream from a time at which a shard had events that has left since."""
+    """Raise ChangeStreamHistoryLost (286) if events after the starting point are unavailable.
+
+    They are if they were on a shard that has since been removed, or on another engine.
+    """
     returned = [
         at for db, at in router.routing.returned_databases.items() if body["$db"] in (db, "admin")
     ]
@@ -93,7 +96,7 @@ def _check_history(router: Router, body: Document) -> None:
 
 
 def _start(router: Router, pipeline: EventPipeline) -> Document:
-    """Return the token that all shards begin after, and how their stage says so."""
+    """Return the starting token, and the `$changeStream` option that passes it to the shards."""
     wanted = pipeline.wanted
     if wanted.after is not None:
         data = wanted.after.data
@@ -115,10 +118,11 @@ async def _open_on_all(
     start: Document,
     shards: list[tuple[str, Shard]],
 ) -> None:
-    """Open a cursor on each shard, and see that they are all there are."""
+    """Open a cursor on each shard, then verify that the list of shards has not changed."""
     db = body["$db"]
     spec = {name: value for name, value in body["pipeline"][0][NAME].items() if name not in _STARTS}
-    if spec.get("fullDocument") == "updateLookup":  # by the router: the document may have moved
+    # The router does the lookup, because the document may have moved to another shard.
+    if spec.get("fullDocument") == "updateLookup":
         del spec["fullDocument"]
     command: Document = {
         "aggregate": body["aggregate"],
@@ -126,7 +130,7 @@ async def _open_on_all(
         "cursor": {},
         "fromRouter": True,
         **passthrough.for_read(),
-        # All that is written from now on has a later time, on quiet shards too.
+        # Ensure that every later write has a later time, even on an idle shard.
         "$clusterTime": {"clusterTime": clock.now},
     }
     target = body["aggregate"]
@@ -166,7 +170,7 @@ async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes
     source = cursor.source
     assert isinstance(source, MergedEvents)
     cursor_id, token = cursor.id, source.resume_token
-    if cursor.pending and batch:  # the reply has no room for all that the source has given
+    if cursor.pending and batch:  # not all fetched events fit in the reply
         token = token_of(batch[-1])
     if cursor.exhausted:
         cursor_id = 0
@@ -179,7 +183,7 @@ async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes
 
 
 async def get_more(request: Request[Router]) -> RawReply:
-    """Return the next events of a merged stream, waiting for some to come."""
+    """Return the next events of a merged stream, waiting for some to arrive."""
     router, body, op = request.node, request.body, request.op
     Passthrough.of(request)
     op.ns = ns = f"{request.db}.{body.get('collection')}"
@@ -187,7 +191,7 @@ async def get_more(request: Request[Router]) -> RawReply:
     cursor = router.cursors.checkout(int(body["getMore"]), ns, op.lsid, op)
     source = cursor.source
     assert isinstance(source, MergedEvents)
-    op.deadline = None  # the time limit of this getMore is how long to wait, not how long to work
+    op.deadline = None  # here `maxTimeMS` limits the wait, not the work
     end = op.elapsed_ms() + (request.generic.max_time_ms or _AWAIT_MS_DEFAULT)
     try:
         if router.fail_points.active:
@@ -206,7 +210,7 @@ async def get_more(request: Request[Router]) -> RawReply:
 
 
 async def check_single_shard(router: Router, cursor_id: int, body: Document) -> None:
-    """End a stream that passes through from a shard which is no longer the only one."""
+    """End a forwarded change stream if its shard is no longer the only one."""
     try:
         if len(await router.routing.shards()) > 1:
             raise with_stream_label(shards_changed_error())

@@ -20,7 +20,7 @@ from psdb_wire.frames import BODY_AT
 
 
 def _is_plain(body: Document) -> bool:
-    """Tell whether the fields of a getMore are surely as they have to be."""
+    """Return whether the fields of a getMore are certainly valid."""
     size = body.get("batchSize")
     return (
         bool(body["collection"])
@@ -33,14 +33,14 @@ _GET_MORE: Final = GENERIC_FIELDS | {"batchSize", "collection", "getMore", "term
 
 
 async def get_more(request: Request[Router]) -> Any:
-    """Send a getMore to the shard whose cursor it is."""
+    """Forward a getMore to the shard that holds the cursor, or read from a merged cursor."""
     router, body = request.node, request.body
     cursor_id = body["getMore"]
     if type(cursor_id) is not Int64 or type(body.get("collection")) is not str:
         return NotImplemented
     owner = router.owners.owner(cursor_id)
     if owner is None and not _is_plain(body):
-        return NotImplemented  # a shard says what is wrong
+        return NotImplemented  # a shard reports the invalid field
     if owner is None:
         if cursor_id in router.cursors.open:
             if router.cursors.open[cursor_id].await_data:
@@ -67,7 +67,7 @@ async def get_more(request: Request[Router]) -> Any:
     if reply is not None:
         cursor = replies.read_cursor(reply[BODY_AT:])
         if cursor is None or not cursor[0]:
-            # An error other than "in use" or a wrong namespace closes the cursor as well.
+            # Of the errors, only CursorNotFound (43) proves that the cursor is closed.
             if cursor is not None or _is_gone(reply):
                 router.owners.forget(cursor_id)
         else:
@@ -80,7 +80,7 @@ def _is_gone(reply: bytes) -> bool:
 
 
 async def kill_cursors(request: Request[Router]) -> Any:
-    """Send a killCursors to every shard that owns some of the cursors."""
+    """Kill merged cursors here, and other cursors on the shards that hold them."""
     router, body = request.node, request.body
     cursors = body.get("cursors")
     if type(cursors) is not list or type(body["killCursors"]) is not str:

@@ -1,4 +1,4 @@
-"""`findAndModify` on a sharded collection: on the shard of its key, or about one that matches."""
+"""`findAndModify` on a sharded collection, with or without the shard key in its filter."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from psdb_wire.frames import BODY_AT
 
 
 async def find_and_modify(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Run a findAndModify; as a transaction when it gives its document to another shard."""
+    """Run `findAndModify`, as a transaction if it moves its document to another shard."""
     try:
         reply = await _run(request, chunk_map)
         if type(reply) is bytes and MOVED_FIELD_BYTES not in reply:
@@ -38,12 +38,11 @@ async def find_and_modify(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 def _read(reply: Any) -> Document:
-    """Return a reply as a document; raise the error that it is."""
+    """Return a reply as a document; raise its error if it is one."""
     return without_times(decoded(reply[BODY_AT:])) if type(reply) is bytes else reply
 
 
 async def _as_transaction(request: Request[Router]) -> Document:
-    """Run it as a transaction of its own."""
     router, passthrough = request.node, Passthrough.of(request)
     db, name = request.db, request.target
 
@@ -63,7 +62,7 @@ async def _as_transaction(request: Request[Router]) -> Document:
 
 
 async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Run it on the shard of its key, on one that has a match, or to insert."""
+    """Run the command on the shard of its key, or else with the two-phase protocol."""
     router, body = request.node, request.body
     spec = body.get("query", {})
     shards = shards_for(router.contexts, chunk_map, spec, body)
@@ -89,7 +88,7 @@ async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
 async def _run_on_one(
     request: Request[Router], chunk_map: ChunkMap, shards: list[str], *, upsert: bool
 ) -> Document:
-    """Find one document on several shards, and run the command about it."""
+    """Choose one matching document among the shards, and run the command on it."""
     router, body = request.node, request.body
     passthrough = Passthrough.of(request)
     spec = body.get("query", {})
@@ -111,7 +110,7 @@ async def _run_on_one(
         elif upsert:
             statement = {"u": body["update"], "arrayFilters": body.get("arrayFilters")}
             shard, routed = await attempt.upsert(statement, body)
-        else:  # An empty filter's answer in the command's own shape.
+        else:  # No match: let a shard produce the reply, with a filter that matches nothing.
             shard, routed = chunk_map.owners[0], attempt.routed(chunk_map.owners[0])
             command["query"] = {"$alwaysFalse": 1}
         try:
@@ -126,4 +125,4 @@ async def _run_on_one(
         result = reply.get("lastErrorObject", {}).get("n") or unmodified_query
         if result or reply.get("value") is not None:
             return reply
-    raise MongoError(Code.WRITE_CONFLICT, "the document to be written changes all the time")
+    raise MongoError(Code.WRITE_CONFLICT, "the target document kept changing during the write")

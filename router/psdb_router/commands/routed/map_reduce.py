@@ -1,4 +1,4 @@
-"""`mapReduce` of what is on several shards: gathered, mapped and reduced by the router."""
+"""`mapReduce` across shards: the router reads the input, then maps and reduces it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ _OTHERS: Final = GENERIC_FIELDS | {"mapReduce"}
 
 
 async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> Document:
-    """Run the functions and return or write the results."""
     router, body, db, name = request.node, request.body, request.db, request.target
     args = _FIELDS.parse(body, _OTHERS)
     output = parse_output(args["out"], db)

@@ -1,4 +1,4 @@
-"""Reads of sharded collections: find, count, distinct, getMore on merged cursors."""
+"""`find`, `count` and `distinct` on sharded collections."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from psdb_server.dispatch.command import Request
 
 
 async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Run a find: on one shard as it came, on several with one cursor over all."""
+    """Forward a `find` that targets one shard; otherwise open a merged cursor."""
     router, body = request.node, with_whole(request.body, "skip", "limit", "batchSize")
     shards = shards_for(router.contexts, chunk_map, body.get("filter", {}), body)
     partial = body.get("allowPartialResults") is True
@@ -51,7 +51,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     )
     source.missing = missing
     if missing and request.op.deadline is not None:
-        # Shards that are away have taken all the time there was: the others' part is there.
+        # Unreachable shards used up the time limit; extend it to return the partial results.
         request.op.deadline += request.generic.max_time_ms / 1000
     size = body.get("batchSize", FIRST_BATCH_COUNT)
     return await first_batch(
@@ -66,7 +66,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 def _well_formed(body: Document) -> bool:
-    """Tell whether the fields that the router reads are of their types; a shard refuses others."""
+    """Return whether the fields that the router uses are valid; a shard reports errors."""
     for name in ("skip", "limit", "batchSize"):
         if type(body.get(name, 0)) is not int or body.get(name, 0) < 0:
             return False
@@ -74,7 +74,7 @@ def _well_formed(body: Document) -> bool:
 
 
 async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Sum the counts of the shards."""
+    """Sum the shards' counts, then apply `skip` and `limit`."""
     router, body = request.node, with_whole(request.body, "skip")
     shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
     if len(shards) == 1 or not _countable(body):
@@ -92,7 +92,7 @@ async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 def _countable(body: Document) -> bool:
-    """Tell whether the fields that the router reads are of their types; a shard refuses others."""
+    """Return whether the fields that the router uses are valid; a shard reports errors."""
     skip = body.get("skip", 0)
     return type(body.get("query", {})) is dict and type(skip) is int and skip >= 0
 
@@ -111,7 +111,7 @@ async def _on_each(
 
 
 async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Unite the values of the shards."""
+    """Return the union of the shards' distinct values."""
     router, body = request.node, request.body
     shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
     if len(shards) == 1:

@@ -24,7 +24,7 @@ from psdb_server.sessions.cursors import batch_size_of
 
 
 async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> Any:
-    """Run a pipeline over a sharded collection, or one that touches other shards."""
+    """Run a pipeline on a sharded collection, or one that uses collections on other shards."""
     router, body = request.node, request.body
     pipeline = body["pipeline"]
     context, env = router.contexts.for_command(body, request.op)
@@ -59,7 +59,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
 
 
 def _calls_scripts(spec: Any) -> bool:
-    """Tell whether stages may call JavaScript, beside those that the shards run."""
+    """Return whether the given stages may call JavaScript."""
     text = repr(spec)
     return any(name in text for name in ("$accumulator", "$function", "$where"))
 
@@ -67,7 +67,7 @@ def _calls_scripts(spec: Any) -> bool:
 async def explain(
     router: Router, passthrough: Passthrough, placement: ChunkMap | Target, verbosity: str
 ) -> Document:
-    """Explain a pipeline over several shards: each shard's plan, and who runs what."""
+    """Explain a split pipeline: where it is split, and the plan of each shard."""
     body = passthrough.body
     context, _env = router.contexts.for_command(body)
     compiled = compile_pipeline(

@@ -1,4 +1,7 @@
-"""Views over sharded collections: the shard that holds a view tells what it stands for."""
+"""View resolution: rewrites a read of a view on a sharded collection as an `aggregate`.
+
+The shard that stores the view rejects the read with an error that carries the view's definition.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 
 def pipeline_for(request: Request[Router], error: MongoError) -> Request[Router]:
-    """Return a read of a view as a pipeline over the collection beneath, which a shard told."""
+    """Return the `aggregate` on the underlying collection that is equivalent to the request."""
     body, view = request.body, error.extra["resolvedView"]
     _check_collation(body, view)
     name = next(iter(body))
@@ -54,7 +57,7 @@ def pipeline_for(request: Request[Router], error: MongoError) -> Request[Router]
 
 
 def answer_of(request: Request[Router], reply: Any) -> Any:
-    """Return what the pipeline's reply says in the shape of the client's command."""
+    """Convert the reply to the `aggregate` into a reply to the client's original command."""
     name = request.command.name
     if name not in ("count", "distinct"):
         return reply
@@ -65,17 +68,17 @@ def answer_of(request: Request[Router], reply: Any) -> Any:
 
 
 def _first_batch(reply: Any) -> list[Document]:
-    """Return the documents of a cursor's reply: a shard's, or one made here."""
+    """Return the first batch of a cursor reply from a shard or from the router."""
     if type(reply) is bytes:
         document = decoded(reply[BODY_AT:])
-    else:  # which is no error, and says `ok` only when it leaves
+    else:  # the router's own reply is never an error, and has no `ok` field yet
         document = bson_codec.decode(close_body(reply.elements))
     rows: list[Document] = document["cursor"]["firstBatch"]
     return rows
 
 
 def _check_collation(body: Document, view: Document) -> None:
-    """Raise 167 for a collation that is not the view's own."""
+    """Raise OptionNotSupportedOnView (167) if the collation differs from the view's."""
     given, default = body.get("collation"), view.get("collation")
     if given and Collation.parse(given) != (Collation.parse(default) if default else None):
         ns = f"{body['$db']}.{next(iter(body.values()))}"
@@ -118,7 +121,7 @@ def _count(body: Document) -> tuple[list[Any], Document]:
 
 
 def _distinct(body: Document) -> tuple[list[Any], Document]:
-    """Unwind every array on the way to the values, as MongoDB does."""
+    """Unwind every array along the key's path, as MongoDB does."""
     path = str(body["key"])
     parts = path.split(".")
     unwound = [

@@ -1,4 +1,4 @@
-"""The write commands on the router: passed through where one shard is concerned, else split."""
+"""`insert`, `update` and `delete`: forwarded if one shard is targeted, otherwise split by shard."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from psdb_wire.frames import BODY_AT, Message
 
 
 def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
-    """Return the raw documents of a write, None when it is malformed."""
+    """Return the raw statements of a write command, or None if it is malformed."""
     for name, documents in message.sequences:
         if name == field:
             return list(documents)
@@ -35,7 +35,7 @@ def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
 
 
 async def write(request: Request[Router]) -> Any:
-    """Send a write on an unsharded collection; go on by statements if it is sharded meanwhile."""
+    """Forward a write on an unsharded collection; retry the statements rejected as stale."""
     router = request.node
     name = request.target if type(request.target) is str else ""
     placement = router.routing.known(request.db, name)
@@ -49,7 +49,7 @@ async def write(request: Request[Router]) -> Any:
 
 
 async def retry_rejected_statements(request: Request[Router], reply: bytes | None) -> Any:
-    """Return a reply, or go on by statements after one some of which met a stale routing."""
+    """Return a shard's reply, or finish the statements that it left to the router."""
     if reply is None or not (b"\x04writeErrors\x00" in reply or MOVED_FIELD_BYTES in reply):
         return reply
     first = bson_codec.decode(reply[BODY_AT:])
@@ -66,7 +66,6 @@ async def retry_rejected_statements(request: Request[Router], reply: bytes | Non
 
 
 def _batch_for(request: Request[Router]) -> WriteBatch:
-    """Make the run of an insert, update or delete command."""
     kind = request.command.name
     passthrough = Passthrough.of(request)
     return WriteBatch(
@@ -92,7 +91,7 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     writes = _writes(kind, request.message, request.body)
     shard = None if writes is None else _only_shard(chunk_map, writes, request.body)
     if writes is None or not writes or shard is not None:
-        # A malformed one is refused by any of them.
+        # Any shard can report a malformed command.
         reply = await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
         return reply if writes is None else await retry_rejected_statements(request, reply)
     if kind == "insert" and "_id" in chunk_map.pattern.names:
@@ -104,7 +103,7 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 def _only_shard(chunk_map: ChunkMap, writes: list[Write], body: Document) -> str | None:
-    """Return the shard that all statements are for by their keys, None when there is no one."""
+    """Return the shard that all statements target by exact key, or None if there is none."""
     pattern = chunk_map.pattern
     shards: set[str] = set()
     for statement in writes:
