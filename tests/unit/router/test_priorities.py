@@ -1,4 +1,4 @@
-"""Which connections to a shard a command may use."""
+"""Connection pool priorities of the router's requests."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The router's way to a replica set, against members that are scripts behind real sockets."""
+"""The router's channel to a replica set, tested against scripted members on real sockets."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Document = dict[str, Any]
 
 
 class Member:
-    """A member that says what it is told to say."""
+    """A replica set member with scripted replies."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
@@ -67,7 +67,7 @@ class Member:
         if name == "hello":
             known = body.get("topologyVersion")
             if known is not None and known["counter"] == self.group.version:
-                await self.group.news(body["maxAwaitTimeMS"] / 1000)
+                await self.group.updates(body["maxAwaitTimeMS"] / 1000)
             return self.reply(message, self.hello())
         self.seen.append(body)
         self.raw.append(message.raw)
@@ -97,7 +97,7 @@ class Member:
 
 
 class Group:
-    """Three scripted members and a way to them."""
+    """Three scripted members and a channel to them."""
 
     def __init__(self) -> None:
         self.world = real_world(seed=1)
@@ -116,7 +116,7 @@ class Group:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    async def news(self, seconds: float) -> None:
+    async def updates(self, seconds: float) -> None:
         try:
             async with asyncio.timeout(seconds):
                 await self._changed.wait()
@@ -136,7 +136,7 @@ async def group(selection_seconds: float = 10.0) -> AsyncIterator[Group]:
     for member in found.members:
         await member.start()
     found.elect(0)
-    # One member is enough to learn of the others.
+    # One seed is enough to discover the other members.
     found.shard = ReplicaSetShard(
         found.world, "rs0", [found.members[1].address], selection_seconds=selection_seconds
     )
@@ -196,7 +196,7 @@ def test_a_cursor_stays_with_its_member() -> None:
 
 
 @pytest.mark.parametrize("fault", ["close", 10107, 91, 189, 11602])
-def test_what_may_be_sent_again_is(fault: str | int) -> None:
+def test_retryable_commands_are_retried(fault: str | int) -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
         group.members[0].faults = [fault]
@@ -208,7 +208,7 @@ def test_what_may_be_sent_again_is(fault: str | int) -> None:
 
 
 @pytest.mark.parametrize("fault", [10107, 91])
-def test_what_may_not_be_sent_again_fails_as_the_member_says(fault: int) -> None:
+def test_other_commands_fail_with_the_members_error(fault: int) -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
         group.members[0].faults = [fault]
@@ -253,11 +253,11 @@ def test_a_failover_is_waited_for() -> None:
     play(script)
 
 
-def test_no_member_that_fits_is_133() -> None:
+def test_server_selection_times_out() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
         group.elect(None)
-        # The news is on its way until a read of the primary has nowhere to go.
+        # Wait until the monitor has noticed that there is no primary.
         while group.shard.view.primary is not None:
             await asyncio.sleep(0.01)
         for body in (INSERT, {"count": "c", "maxTimeMS": 50}):

@@ -1,4 +1,4 @@
-"""What a router says of the commands that it sends on, beside what the members say."""
+"""The router's routes against the shard's command table, and the retry on stale routing."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def stale(ns: str = "db.c") -> MongoError:
 
 
 class Work:
-    """Fails as told, then succeeds."""
+    """Raises the given errors in turn, then succeeds."""
 
     def __init__(self, *errors: MongoError) -> None:
         self.errors = list(errors)
@@ -44,20 +44,20 @@ def table() -> RoutingTable:
     return routing  # type: ignore[no-any-return]
 
 
-def test_stale_work_is_done_again_after_a_look() -> None:
+def test_stale_work_is_retried_after_invalidation() -> None:
     routing = table()
     assert asyncio.run(retry_on_stale(routing, "db.c", Work(stale(), stale()))) == 3
     assert list(routing._known) == ["db.d"]
 
 
-def test_other_errors_are_told_at_once() -> None:
+def test_other_errors_are_raised_at_once() -> None:
     work = Work(MongoError(Code.BAD_VALUE, "bad"), stale())
     with pytest.raises(MongoError, match="bad"):
         asyncio.run(retry_on_stale(table(), "db.c", work))
     assert work.runs == 1
 
 
-def test_a_routing_that_does_not_come_to_rest_ends_in_its_error() -> None:
+def test_routing_that_stays_stale_raises_the_last_error() -> None:
     work = Work(*(stale() for _ in range(2 * ATTEMPTS_MAX)))
     with pytest.raises(MongoError, match="stale"):
         asyncio.run(retry_on_stale(table(), "db.c", work))

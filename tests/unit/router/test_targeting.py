@@ -1,4 +1,4 @@
-"""Ranges of shard keys, chunk maps, and which shards a filter is for."""
+"""Shard key ranges, chunk maps and shard targeting."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ filters = st.one_of(
 
 
 def map_of(spec: dict[str, Any], cuts: list[dict[str, Any]]) -> ChunkMap:
-    """Make a map with chunks cut at the places of some documents, on three shards in turn."""
+    """Return a map split at the given documents' keys, round-robin over three shards."""
     pattern = KeyPattern(spec)
     bounds = {pattern.key(document): pattern.bound(document) for document in cuts}
     ends = [pattern.lowest, *(bounds[key] for key in sorted(bounds)), pattern.highest]
@@ -106,7 +106,7 @@ def test_bounds_target_as_few_as_they_can(spec: Any, query: Any, shards: int) ->
     assert len(found.shards_of(ranges)) == shards
 
 
-def test_a_collation_keeps_texts_from_targeting() -> None:
+def test_a_collation_prevents_targeting_by_string() -> None:
     found = map_of({"a": 1}, [{"a": 0}, {"a": "m"}])
     context = CompileContext(collation=Collation.parse({"locale": "en", "strength": 2}))
     ranges = targeting.key_ranges(found.pattern, {"a": "X"}, context, {})
@@ -122,13 +122,13 @@ def test_ten_thousand_chunks() -> None:
     assert len(found.shards_of([(b"", b"\xff" * 8)])) == 3
 
 
-def test_news_take_the_place_of_what_they_overlap() -> None:
+def test_changed_chunks_replace_the_chunks_they_overlap() -> None:
     found = map_of({"a": 1}, [{"a": 0}, {"a": 4}])
-    news = [
+    updates = [
         {"min": {"a": 0}, "max": {"a": 2}, "shard": "s9", "lastmod": Timestamp(2, 0)},
         {"min": {"a": 2}, "max": {"a": 4}, "shard": "s1", "lastmod": Timestamp(2, 1)},
     ]
-    after = found.updated(found.row, news)
+    after = found.updated(found.row, updates)
     bounds = [chunk["min"]["a"] for chunk in after.chunks]
     assert bounds == [MinKey(), 0, 2, 4]
     assert after.shard_of(after.pattern.key({"a": 1})) == "s9"

@@ -1,4 +1,4 @@
-"""The router's view of a replica set: what it believes of `hello` replies, and whom it selects."""
+"""Topology updates from `hello` replies, and server selection."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ def secondary(*, hosts: list[str] = HOSTS, **more: Any) -> dict[str, Any]:
     }
 
 
-def after(*news: tuple[str, dict[str, Any] | None], seeds: list[str] = HOSTS) -> ReplicaSet:
-    """Return the view after replies in this order; None is a failure."""
+def after(*updates: tuple[str, dict[str, Any] | None], seeds: list[str] = HOSTS) -> ReplicaSet:
+    """Return the topology after a sequence of replies; None stands for a failed check."""
     view = ReplicaSet.seeded("rs0", seeds)
-    for address, reply in news:
+    for address, reply in updates:
         if reply is None:
             view = view.updated(unknown(address, "gone"))
         else:
@@ -61,7 +61,7 @@ def kinds(view: ReplicaSet) -> dict[str, str]:
 
 
 @pytest.mark.parametrize(
-    ("news", "expected"),
+    ("updates", "expected"),
     [
         pytest.param([("a:1", primary())], {"a:1": "P", "b:1": "-", "c:1": "-"}, id="primary"),
         pytest.param([("a:1", secondary())], {"a:1": "S", "b:1": "-", "c:1": "-"}, id="secondary"),
@@ -137,8 +137,8 @@ def kinds(view: ReplicaSet) -> dict[str, str]:
         ),
     ],
 )
-def test_views(news: list[tuple[str, Any]], expected: dict[str, str]) -> None:
-    assert kinds(after(*news)) == expected
+def test_views(updates: list[tuple[str, Any]], expected: dict[str, str]) -> None:
+    assert kinds(after(*updates)) == expected
 
 
 def full() -> ReplicaSet:
@@ -206,7 +206,7 @@ def test_slow_members_are_left_out() -> None:
         ({"find": "c", "$readPreference": {"mode": "nonsense"}}, "primary"),
     ],
 )
-def test_whom_a_command_prefers(body: dict[str, Any], mode: str) -> None:
+def test_the_read_preference_of_a_command(body: dict[str, Any], mode: str) -> None:
     assert preference_of(body).mode == mode
 
 
@@ -228,5 +228,5 @@ def test_parsing_a_preference() -> None:
         ({"drop": "c"}, False),
     ],
 )
-def test_what_may_be_sent_again(body: dict[str, Any], again: bool) -> None:
+def test_which_commands_may_be_retried(body: dict[str, Any], again: bool) -> None:
     assert may_retry(body) is again
