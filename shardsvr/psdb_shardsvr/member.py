@@ -8,6 +8,7 @@ answer rests on what may be undone.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
@@ -54,7 +55,10 @@ from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.range_deletion import RangeDeleter
 from psdb_shardsvr.pipelines import spill
 from psdb_shardsvr.pipelines.ports import PipelineRunner
+from psdb_shardsvr.replication import lifecycle, stepdown, transport
+from psdb_shardsvr.replication import status as replication_status
 from psdb_shardsvr.replication.oplog import periodic_noops
+from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.state import ShardingState
@@ -79,8 +83,6 @@ from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_shardsvr.pipelines.output import OutputStages
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
-
 T = TypeVar("T")
 
 
@@ -141,9 +143,9 @@ class Member(Node):
         self.replica_set: ReplicaSet | None = None
         name = options.get("replication", {}).get("replSetName")
         if name:
-            from psdb_shardsvr.replication.replica_set import ReplicaSet
-
-            self.replica_set = ReplicaSet(self, name)
+            self.replica_set = ReplicaSet(
+                name, self, world, self.clock, self.storage, self.tasks, self.fail_points
+            )
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
         self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
         log = world.log.bind(component="SHARDING")
@@ -307,7 +309,9 @@ class Member(Node):
     @property
     def handler(self) -> Handler:
         """Messages between members, which want no answer, do not go the way of commands."""
-        return super().handler if self.replica_set is None else self.replica_set.transport.handle
+        if self.replica_set is None:
+            return super().handler
+        return partial(transport.dispatch, self, self.replica_set.transport)
 
     def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
         """Return what answers requests that have this precedent; see `psdb_shardsvr.fast_path`."""
@@ -332,7 +336,7 @@ class Member(Node):
         await self.storage.open(self.world, self.clock)
         spill.sweep(self.world, self.storage.dbpath)
         if self.replica_set is not None:
-            await self.replica_set.start()
+            await lifecycle.start(self.replica_set)
         else:
             await self.on_step_up()
         await super().start()
@@ -438,14 +442,12 @@ class Member(Node):
     async def before_shutdown(self, *, force: bool, timeout_seconds: int) -> None:
         """Hand leadership over first; 262 when nobody takes it in time and `force` is not set."""
         if self.replica_set is not None:
-            from psdb_shardsvr.replication import stepdown
-
             await stepdown.before_shutdown(self.replica_set, timeout_seconds, force=force)
 
     async def stop(self) -> None:
         """Hand leadership over, stop serving, write a checkpoint, release the dbpath."""
         if self.replica_set is not None:
-            await self.replica_set.stop()
+            await lifecycle.stop(self.replica_set)
         await super().stop()
         await self.tasks.stop()
         self.change_streams.close()
@@ -497,9 +499,7 @@ class Member(Node):
         """Fields of `hello`: a member without a replica-set name is a standalone."""
         if self.replica_set is None:
             return {primary: True}
-        from psdb_shardsvr.replication import status
-
-        return status.describe(self.replica_set, primary)
+        return replication_status.describe(self.replica_set, primary)
 
     def default_host(self) -> str:
         """Return this member's address for `replSetInitiate` without a configuration."""

@@ -264,7 +264,7 @@ class Referee:
             if rng.random() < referee.again:
                 real(transport, message, lines)
             if rng.random() < referee.late:
-                loop: Any = transport._set.member.world.clock.loop  # type: ignore[attr-defined]
+                loop: Any = transport._set.world.clock.loop  # type: ignore[attr-defined]
                 loop.call_later(rng.random() ** 3, real, transport, message, lines)
                 return
             real(transport, message, lines)

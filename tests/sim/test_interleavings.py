@@ -192,7 +192,7 @@ def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.M
 
     async def overtaken(replica_set: Any, *arguments: Any) -> Document | None:
         failure = await settle(replica_set, *arguments)
-        replica_set.member.engine.writer.append_noop()  # somebody else's, which came during the wait
+        replica_set.storage.engine.writer.append_noop()  # somebody else's, which came during the wait
         return failure
 
     async def script(trial: Scripted) -> None:

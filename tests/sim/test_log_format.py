@@ -37,7 +37,7 @@ class Set:
 
         def describe(replica_set: Any) -> Document:
             said = plain(replica_set)
-            if replica_set.member.host.partition(":")[0] in self.old:
+            if replica_set.server.host.partition(":")[0] in self.old:
                 del said["entryFormat"]
             return said
 

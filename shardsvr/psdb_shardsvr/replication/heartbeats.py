@@ -9,8 +9,8 @@ read.
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
@@ -19,62 +19,10 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_shardsvr.replication import log_format, seed_data
+from psdb_shardsvr.replication.links import Peers
+from psdb_shardsvr.replication.peer_view import PeerView, op_time
+from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_store.log.segments import FORMAT
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
-
-
-@dataclass(slots=True)
-class PeerView:
-    """What a member last said of itself.
-
-    Attributes:
-        member_id: The id of the dbpath behind the address.
-        life: That of the process; "" for members of earlier releases.
-        healthy: Its last answer came.
-        state: By MongoDB's numbers.
-        applied, durable: Its log positions: `{ts, t}`.
-        applied_wall, durable_wall: Their wall times, ms.
-        last_sent, last_received: Wall times of the last answer from it and request of it, ms.
-        ping_ms: Time that an answer took, averaged.
-        up_since: Wall time since when it answers, ms.
-        frozen: It does not stand for election for now.
-        entry_format: The newest format of log entries that it reads, 0 before it was heard.
-        is_too_old: It cannot take part, and the log says so.
-        error: Why it does not answer.
-
-    """
-
-    member_id: str = ""
-    life: str = ""
-    healthy: bool = False
-    state: int = 6
-    applied: Document | None = None
-    durable: Document | None = None
-    applied_wall: int = 0
-    durable_wall: int = 0
-    last_sent: int = 0
-    last_received: int = 0
-    ping_ms: float = 0.0
-    up_since: int = 0
-    config_version: int = -1
-    config_term: int = -1
-    election_time: Timestamp = Timestamp(0, 0)  # noqa: RUF009 -- immutable
-    election_wall: int = 0
-    sync_source: str = ""
-    has_data: bool = False
-    frozen: bool = False
-    entry_format: int = 0
-    is_too_old: bool = False
-    set_name: str = ""
-    set_id: str = ""
-    error: str = ""
-
-
-def op_time(time: Timestamp, term: int) -> Document:
-    """Return a log position as MongoDB shows it."""
-    return {"ts": time, "t": Int64(term)}
 
 
 class Heartbeats:
@@ -85,10 +33,12 @@ class Heartbeats:
 
     """
 
-    def __init__(self, replica_set: ReplicaSet) -> None:
+    def __init__(self, replica_set: ReplicaSetState, peers: Peers) -> None:
         self._set = replica_set
+        self._peers = peers
+        self.on_reply: Callable[[str, PeerView], Awaitable[None]] | None = None
         self._log = replica_set.log.bind(component="REPL_HB")
-        self.views: dict[str, PeerView] = {}
+        self.views = replica_set.peer_views
         self._task: asyncio.Task[None] | None = None
         self._ask_now = asyncio.Event()
         self._asking: dict[str, asyncio.Task[PeerView]] = {}
@@ -119,7 +69,7 @@ class Heartbeats:
             if config is not None:
                 seconds = config.settings["heartbeatIntervalMillis"] / 1000
                 for row in config.members:
-                    if row.member_id != self._set.member.engine.member.id:
+                    if row.member_id != self._set.storage.engine.member.id:
                         self._ask(row.host)
             self._ask_now.clear()
             try:
@@ -138,12 +88,12 @@ class Heartbeats:
 
     async def ask(self, host: str) -> PeerView:
         """Ask one member; the view tells whether it answered."""
-        member, view = self._set.member, self.view(host)
+        view = self.view(host)
         config = self._set.config
         seconds = 10.0 if config is None else float(config.settings["heartbeatTimeoutSecs"])
-        started = member.world.clock.monotonic()
+        started = self._set.world.clock.monotonic()
         try:
-            reply = await self._set.transport.peers.request(
+            reply = await self._peers.request(
                 host, {"_replSetHeartbeat": 1, **describe(self._set)}, min(seconds, 10.0)
             )
         except MongoError as error:
@@ -152,8 +102,8 @@ class Heartbeats:
             view.healthy, view.error, view.state = False, error.message, 8
             return view
         self._log.debug(2, 4615620, "Received response to heartbeat", target=host)
-        elapsed_ms = (member.world.clock.monotonic() - started) * 1000
-        now = member.world.clock.now_ms()
+        elapsed_ms = (self._set.world.clock.monotonic() - started) * 1000
+        now = self._set.world.clock.now_ms()
         if not view.healthy:
             view.up_since = now
             view.ping_ms = elapsed_ms
@@ -162,7 +112,8 @@ class Heartbeats:
         self.take(view, reply)
         if reply.get("removed"):
             self._set.was_removed()
-        await self._set.on_heartbeat(host, view)
+        if self.on_reply is not None:
+            await self.on_reply(host, view)
         return view
 
     def take(self, view: PeerView, said: Document) -> None:
@@ -185,7 +136,7 @@ class Heartbeats:
         view.set_id = str(said.get("setId", ""))
         time: Any = said.get("time")
         if type(time) is Timestamp:
-            self._set.member.clock.observe(time)
+            self._set.clock.observe(time)
         self._note_unwilling()
         log_format.upgrade(self._set)
 
@@ -206,14 +157,14 @@ class Heartbeats:
         config = self._set.config
         if config is not None and config.by_host(host) is not None:
             view = self.view(host)
-            view.last_received = self._set.member.world.clock.now_ms()
+            view.last_received = self._set.world.clock.now_ms()
             self.take(view, said)
 
 
-def describe(replica_set: ReplicaSet) -> Document:
+def describe(replica_set: ReplicaSetState) -> Document:
     """Return what a member says of itself."""
-    member, config = replica_set.member, replica_set.config
-    engine, state = member.engine, member.engine.state
+    config = replica_set.config
+    engine, state = replica_set.storage.engine, replica_set.storage.engine.state
     leader = replica_set.leader
     driver = replica_set.driver
     return {
@@ -236,5 +187,5 @@ def describe(replica_set: ReplicaSet) -> Document:
         "syncSource": "" if replica_set.is_primary or leader is None else leader.host,
         "frozen": driver is not None and driver.core.frozen > 0,
         "entryFormat": FORMAT,
-        "time": member.clock.now,
+        "time": replica_set.clock.now,
     }

@@ -29,7 +29,7 @@ TAKEN: Final = "idTaken"
 
 async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
     """Before this member listens: take another id if somebody answers to this one's already."""
-    engine = replica_set.member.engine
+    engine = replica_set.storage.engine
     own = config.by_member_id(engine.member.id)
     if own is None:
         return
@@ -42,11 +42,11 @@ async def heed(replica_set: ReplicaSet, question: Document) -> None:
     """Take another id if a primary says that this one is another member's."""
     if TAKEN in question:
         # On a slow disk the primary gives up asking; folder and core must still get the same id.
-        await asyncio.shield(replica_set.member.tasks.keep(_become_another(replica_set, question)))
+        await asyncio.shield(replica_set.tasks.keep(_become_another(replica_set, question)))
 
 
 async def _become_another(replica_set: ReplicaSet, question: Document) -> None:
-    if question.get(TAKEN) != replica_set.member.engine.member.id:
+    if question.get(TAKEN) != replica_set.storage.engine.member.id:
         return
     driver = replica_set.driver
     if driver is None or question.get("setId") != driver.core.group:
@@ -54,10 +54,10 @@ async def _become_another(replica_set: ReplicaSet, question: Document) -> None:
     if driver.core.is_leader:
         driver.step_down(0, "its id is another member's")
     await _take_new_id(replica_set, str(question.get("host")))
-    driver.core.rename(replica_set.member.engine.member.id)
+    driver.core.rename(replica_set.storage.engine.member.id)
     driver.schedule()
     replica_set.transport.keep_links()
-    replica_set.member.topology_has_changed()
+    replica_set.server.topology_has_changed()
 
 
 async def _take_new_id(replica_set: ReplicaSet, host: str) -> None:
@@ -66,8 +66,7 @@ async def _take_new_id(replica_set: ReplicaSet, host: str) -> None:
         "This folder is a copy of another member's: it goes on as a member of its own",
         toldBy=host,
     )
-    member = replica_set.member
-    await member.engine.member.take_id(member.world.random.uuid().hex())
+    await replica_set.storage.engine.member.take_id(replica_set.world.random.uuid().hex())
 
 
 async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None:
@@ -80,7 +79,7 @@ async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None
     if row is None or row.host == host or not view.member_id:
         return None
     life = replica_set.life
-    if row.member_id != replica_set.member.engine.member.id:
+    if row.member_id != replica_set.storage.engine.member.id:
         life = str((await _ask(replica_set, row.host)).get("life", ""))
     return None if view.life == life else row
 

@@ -12,33 +12,33 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_store.log.segments import FORMAT, entry_format
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.replication.heartbeats import PeerView
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
+    from psdb_shardsvr.replication.peer_view import PeerView
 
 NOT_TOLD: Final = 1
 """What a member reads that tells nothing: it is older than the second format."""
 
 
-def read_by_all(replica_set: ReplicaSet, config: ReplSetConfig) -> int:
+def read_by_all(replica_set: ReplicaSetState, config: ReplSetConfig) -> int:
     """Return the newest format that all members of a configuration are known to read."""
     return min(_read_by(replica_set, row) for row in config.members)
 
 
-def _read_by(replica_set: ReplicaSet, row: MemberConfig) -> int:
-    if row.member_id == replica_set.member.engine.member.id:
+def _read_by(replica_set: ReplicaSetState, row: MemberConfig) -> int:
+    if row.member_id == replica_set.storage.engine.member.id:
         return FORMAT
-    view = replica_set.heartbeats.views.get(row.host)
+    view = replica_set.peer_views.get(row.host)
     if view is None or not view.healthy or view.member_id != row.member_id:
         return NOT_TOLD
     return view.entry_format
 
 
-def upgrade(replica_set: ReplicaSet) -> None:
+def upgrade(replica_set: ReplicaSetState) -> None:
     """Have a primary write the newest format that all members read, if it does not yet."""
-    engine, config = replica_set.member.engine, replica_set.config
+    engine, config = replica_set.storage.engine, replica_set.config
     if engine.writer.entry_format == FORMAT or config is None or not replica_set.is_primary:
         return
     newest = read_by_all(replica_set, config)
@@ -51,7 +51,7 @@ def upgrade(replica_set: ReplicaSet) -> None:
         )
 
 
-def check(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
+def check(replica_set: ReplicaSetState, host: str, view: PeerView) -> None:
     """Refuse a new member that cannot read the log: 188 IncompatibleServerVersion."""
     needed = _needed(replica_set)
     if view.entry_format < needed:
@@ -62,12 +62,12 @@ def check(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
         )
 
 
-def _needed(replica_set: ReplicaSet) -> int:
-    engine = replica_set.member.engine
+def _needed(replica_set: ReplicaSetState) -> int:
+    engine = replica_set.storage.engine
     return max(engine.writer.entry_format, engine.raft_log.log_format())
 
 
-def can_join(replica_set: ReplicaSet, host: str, view: PeerView) -> bool:
+def can_join(replica_set: ReplicaSetState, host: str, view: PeerView) -> bool:
     """Tell whether a new folder behind a known address may take part; the log says once if not."""
     try:
         check(replica_set, host, view)
@@ -80,11 +80,11 @@ def can_join(replica_set: ReplicaSet, host: str, view: PeerView) -> bool:
     return True
 
 
-def understands(replica_set: ReplicaSet, host: str, lines: list[bytes]) -> bool:
+def understands(replica_set: ReplicaSetState, host: str, lines: list[bytes]) -> bool:
     """Tell whether a member may be sent entries; one that was never heard of may.
 
     One that could read them may have been started again with an older version, on a folder that
     has none of them yet: it would take them for what they are not.
     """
-    view = replica_set.heartbeats.views.get(host)
+    view = replica_set.peer_views.get(host)
     return view is None or not view.entry_format or entry_format(lines[-1]) <= view.entry_format

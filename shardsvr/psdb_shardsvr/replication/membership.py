@@ -16,7 +16,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_shardsvr.replication import identity, log_format
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
-from psdb_shardsvr.replication.heartbeats import PeerView
+from psdb_shardsvr.replication.peer_view import PeerView
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -54,7 +54,7 @@ def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
         document = {
             "_id": replica_set.name,
             "version": 1,
-            "members": [{"_id": 0, "host": replica_set.member.default_host()}],
+            "members": [{"_id": 0, "host": replica_set.server.default_host()}],
         }
     config = ReplSetConfig.parse(document)
     if config.name != replica_set.name:
@@ -73,12 +73,12 @@ def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
             f"{config.version}"
         )
     _check_role(replica_set, config)
-    set_id = replica_set.member.world.random.object_id()
+    set_id = replica_set.world.random.object_id()
     return msgspec.structs.replace(config, version=1, term=1, set_id=set_id)
 
 
 def _check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
-    is_config_server = replica_set.member.is_config_server
+    is_config_server = replica_set.server.is_config_server
     if config.configsvr and not is_config_server:
         raise _invalid(
             "Nodes started without the --configsvr option cannot be used in a replica set "
@@ -93,8 +93,8 @@ def _check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
 
 async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> ReplSetConfig:
     """Ask every member for its id; check that they may found a set together."""
-    own_id = replica_set.member.engine.member.id
-    has_data = replica_set.member.engine.log_end > 0
+    own_id = replica_set.storage.engine.member.id
+    has_data = replica_set.storage.engine.log_end > 0
     rows: list[MemberConfig] = []
     for row in config.members:
         view = await replica_set.heartbeats.ask(row.host)
@@ -291,7 +291,7 @@ def _check_joins(
 
 
 def _check_own(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
-    own = new.by_member_id(replica_set.member.engine.member.id)
+    own = new.by_member_id(replica_set.storage.engine.member.id)
     if own is None:
         raise MongoError(
             Code.NODE_NOT_FOUND,
@@ -312,7 +312,7 @@ async def _check_quorum(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     A configuration counts from when it is in the log. One that cannot be committed leaves a set
     that nobody can lead, for as long as its voters do not come back.
     """
-    own_id = replica_set.member.engine.member.id
+    own_id = replica_set.storage.engine.member.id
     asked = [row for row in new.voters if row.member_id != own_id]
     views = await asyncio.gather(*(replica_set.heartbeats.ask(row.host) for row in asked))
     reached, missing = [row.host for row in new.voters if row.member_id == own_id], []

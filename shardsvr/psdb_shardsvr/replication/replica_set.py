@@ -7,9 +7,7 @@ leader of one adds it: the first message of Raft that names this member's id mak
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
-
-from bson.timestamp import Timestamp
+from collections.abc import Awaitable, Callable
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -17,73 +15,60 @@ from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import RoleChange
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
-from psdb_shardsvr.core.role import ReplicationRole
-from psdb_shardsvr.replication import identity, log_format, membership, seed_data, states, stepdown
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_server.failpoints.registry import FailPoints
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_shardsvr.replication import log_format, seed_data, states
+from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
-from psdb_shardsvr.replication.heartbeats import Heartbeats, PeerView
+from psdb_shardsvr.replication.heartbeats import Heartbeats
 from psdb_shardsvr.replication.oplog.local_collections import OPLOG, LocalCollections
+from psdb_shardsvr.replication.set_state import LocalServer, ReplicaSetState
 from psdb_shardsvr.replication.snapshots import Snapshots
 from psdb_shardsvr.replication.states import not_primary, stepped_down
 from psdb_shardsvr.replication.transport import Transport
 from psdb_shardsvr.replication.waiters import ReplicationWaiters
 from psdb_store.engine import Engine
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import World
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
 
-
-class ReplicaSet(ReplicationRole):
+class ReplicaSet(ReplicaSetState):
     """The replication side of one member.
 
     Attributes:
-        member: The node.
-        log: Of replication.
-        name: As given by `--replSet`.
-        config: The configuration in effect, None before there is one.
-        driver: Runs the core; None before the member belongs to a set.
-        life: Names this process among those that the folder has had or will have.
-        is_primary: It takes writes.
-        is_removed: The primary said that this member is not in its configuration any more.
-        change_in_progress: The configuration is being changed.
-        changes_itself: It is, and nobody asked: a learner becomes a voter, or a folder is new.
-        installing: A snapshot is being installed.
-        election_time: Cluster time of the last election won here, and its wall time in ms.
         heartbeats: What the other members last said of themselves.
         transport: Raft's messages to and from the others.
         waiters: Who waits for the others.
 
     """
 
-    is_replicated = True
-
-    def __init__(self, member: Member, name: str) -> None:
-        super().__init__()
-        self.member = member
-        self.log = member.world.log.bind(component="REPL")
-        self.name = name
-        self.config: ReplSetConfig | None = None
-        self.driver: Driver | None = None
-        self.life = member.world.random.uuid().hex()
-        self.is_removed = False
-        self.installing = False
-        self.election_time = Timestamp(0, 0)
-        self.election_wall = 0
-        self.change_in_progress = False
-        self.changes_itself = False
-        self.transport = Transport(self)
-        self.waiters = ReplicationWaiters(self)
-        self.heartbeats: Heartbeats = Heartbeats(self)
-        self.local = LocalCollections(self)
-        self.snapshots = Snapshots(self)
+    def __init__(
+        self,
+        name: str,
+        server: LocalServer,
+        world: World,
+        clock: HybridClock,
+        storage: Storage,
+        tasks: BackgroundTasks,
+        fail_points: FailPoints,
+    ) -> None:
+        super().__init__(name, server, world, clock, storage)
+        self.tasks = tasks
+        self.fail_points = fail_points
+        self.transport = Transport(self, fail_points, self.run, self.discard_seed_data)
+        self.waiters = ReplicationWaiters(self, self.transport.peers)
+        self.heartbeats = Heartbeats(self, self.transport.peers)
+        self.local = LocalCollections(storage)
+        self.snapshots = Snapshots(self, self.transport)
         self._promotion: asyncio.Task[None] | None = None
 
     # -- life ------------------------------------------------------------------------------------
 
-    async def start(self) -> None:
+    async def start(self, check_identity: Callable[[ReplSetConfig], Awaitable[None]]) -> None:
         """Take up the role that the log gives this member."""
-        engine = self.member.engine
+        engine = self.storage.engine
         engine.writer.refusal = engine.writer.failure or not_primary()
         if engine.state.memberships:
             config = ReplSetConfig.parse(engine.state.memberships[-1][1])
@@ -93,28 +78,27 @@ class ReplicaSet(ReplicationRole):
                     f"Local replica set configuration document set name of {config.name} does not "
                     f"match command line --replSet name of {self.name}",
                 )
-            await identity.check(self, config)
+            await check_identity(config)
             self.run(str(config.set_id))
             self._take_config(config)
         self.heartbeats.start()
 
     def run(self, group: str) -> Driver:
         """Make the core and let it run, as a member of the set with this id."""
-        driver = Driver(self.member.world, self.member.engine, group)
+        driver = Driver(self.world, self.storage.engine, group)
         driver.on_role = self._on_role
         driver.on_config = self._take_config
         driver.on_progress = self._on_progress
         driver.send = self.transport.send
         driver.on_snapshot = self.snapshots.send
         driver.on_install = self._install
-        driver.applies = lambda: self.member.fail_points.fire("rsSyncApplyStop") is None
+        driver.applies = lambda: self.fail_points.fire("rsSyncApplyStop") is None
         self.driver = driver
         driver.start()
         return driver
 
     async def stop(self) -> None:
-        """Hand leadership over if another member can take it, then take no part any more."""
-        await stepdown.before_stop(self, 5.0)
+        """Stop taking part in the set, without handing leadership over."""
         self.heartbeats.stop()
         self.snapshots.close()
         if self._promotion is not None:
@@ -122,67 +106,18 @@ class ReplicaSet(ReplicationRole):
         if self.driver is not None:
             self.driver.close()
         # What is not committed may never be: it stays in the log, outside the last checkpoint.
-        self.member.engine.raft_log.step_down(not_primary(), shutting_down())
+        self.storage.engine.raft_log.step_down(not_primary(), shutting_down())
         await self.transport.peers.close()
         self.waiters.wake()
-
-    # -- state -----------------------------------------------------------------------------------
-
-    @property
-    def own(self) -> MemberConfig | None:
-        """This member's row of the configuration in effect."""
-        if self.config is None:
-            return None
-        return self.config.by_member_id(self.member.engine.member.id)
-
-    @property
-    def own_host(self) -> str:
-        """This member's address, as the others know it."""
-        own = self.own
-        return self.member.host if own is None else own.host
-
-    @property
-    def state(self) -> int:
-        """The member's state by MongoDB's numbers."""
-        if self.driver is None or self.config is None:
-            return states.STARTUP if self.driver is None else states.STARTUP2
-        if self.own is None or self.is_removed:
-            return states.REMOVED
-        if self.is_primary:
-            return states.PRIMARY
-        if self.member.engine.writer.failure is not None:
-            return states.RECOVERING
-        return states.STARTUP2 if self.installing else states.SECONDARY
-
-    @property
-    def state_name(self) -> str:
-        """The member's state by MongoDB's names."""
-        return states.NAMES[self.state]
-
-    @property
-    def leader(self) -> MemberConfig | None:
-        """The primary as far as this member knows."""
-        driver = self.driver
-        if driver is None or self.config is None or driver.core.leader is None:
-            return None
-        if driver.core.leader == self.member.engine.member.id and not self.is_primary:
-            return None
-        return self.config.by_member_id(driver.core.leader)
-
-    @property
-    def term(self) -> int:
-        """The present term."""
-        return self.member.engine.member.term if self.driver is None else self.driver.core.term
 
     # -- what the driver has done ----------------------------------------------------------------
 
     async def _install(self, message: InstallSnapshot) -> Engine:
         """Replace this member's store by a snapshot; it serves no reads meanwhile."""
-        member = self.member
         self.installing = True
-        member.topology_has_changed()
+        self.server.topology_has_changed()
         try:
-            member.engine.raft_log.step_down(not_primary(), stepped_down())
+            self.storage.engine.raft_log.step_down(not_primary(), stepped_down())
             engine = await self.snapshots.install(message)
             self._use_engine(engine)
         finally:
@@ -190,31 +125,30 @@ class ReplicaSet(ReplicationRole):
         self.local.show()
         if self.config is not None:
             self.local.take_config(self.config.document())
-        member.topology_has_changed()
+        self.server.topology_has_changed()
         return engine
 
     def discard_seed_data(self) -> None:
         """Start emptying the store if it holds only seed data, so that it can join a set."""
-        if not self.change_in_progress and seed_data.is_discardable(self.member.engine):
+        if not self.change_in_progress and seed_data.is_discardable(self.storage.engine):
             self.change_in_progress = True
-            self.member.spawn(self._discard_seed_data())
+            self.tasks.keep(self._discard_seed_data())
 
     async def _discard_seed_data(self) -> None:
         self.log.info(7200040, "Discarding the initial data to join a replica set")
         try:
-            self._use_engine(await seed_data.discard(self.member.engine))
+            self._use_engine(await seed_data.discard(self.storage.engine))
         finally:
             self.change_in_progress = False
 
     def _use_engine(self, engine: Engine) -> None:
         """Switch to the engine that replaced the member's store."""
-        member = self.member
         engine.writer.refusal = engine.writer.failure or not_primary()
-        old = member.engine
-        member.storage.install(engine)
+        old = self.storage.engine
+        self.storage.install(engine)
         # Requests may have started to wait on the old engine during the replacement.
         old.raft_log.step_down(not_primary(), stepped_down())
-        self.local = LocalCollections(self)
+        self.local = LocalCollections(self.storage)
 
     def _take_config(self, config: ReplSetConfig) -> None:
         self.config = config
@@ -226,7 +160,7 @@ class ReplicaSet(ReplicationRole):
         self.local.show()
         self.local.take_config(config.document())
         log_format.upgrade(self)  # it may have been the one that has left
-        self.member.topology_has_changed()
+        self.server.topology_has_changed()
         self._on_progress()
 
     def _on_role(self, change: RoleChange) -> None:
@@ -234,7 +168,7 @@ class ReplicaSet(ReplicationRole):
         if self._promotion is not None:
             self._promotion.cancel()
             self._promotion = None
-        self.member.on_step_down()  # who did not serve yet may have taken things up already
+        self.server.on_step_down()  # who did not serve yet may have taken things up already
         if self.is_primary:
             self.is_primary = False
             self.log.info(
@@ -245,7 +179,7 @@ class ReplicaSet(ReplicationRole):
                 term=change.term,
                 **self._reason(change),
             )
-        self.member.topology_has_changed()
+        self.server.topology_has_changed()
         self.waiters.wake()
 
     def _reason(self, change: RoleChange) -> Document:
@@ -267,13 +201,13 @@ class ReplicaSet(ReplicationRole):
 
     async def _promote(self) -> None:
         """Serve: the no-op of this term is committed, and everything before it is applied."""
-        member, driver = self.member, self.driver
+        driver = self.driver
         assert driver is not None
-        member.engine.writer.refusal = None
-        self.election_time = member.engine.state.last_time
-        self.election_wall = member.world.clock.now_ms()
+        self.storage.engine.writer.refusal = None
+        self.election_time = self.storage.engine.state.last_time
+        self.election_wall = self.world.clock.now_ms()
         try:
-            await member.on_step_up()
+            await self.server.on_step_up()
         except MongoError as error:
             self.log.error(7200001, "Cannot take up office", error=str(error))
             driver.step_down(20, "cannot take up office")
@@ -283,7 +217,7 @@ class ReplicaSet(ReplicationRole):
             return
         self.is_primary = True
         log_format.upgrade(self)
-        member.topology_has_changed()
+        self.server.topology_has_changed()
         self.log.info(
             21331,
             "transition to primary complete; database writes are now permitted",
@@ -344,7 +278,7 @@ class ReplicaSet(ReplicationRole):
 
     async def initiate(self, config: ReplSetConfig) -> None:
         """Found the set: the configuration becomes the first entry that all members share."""
-        engine = self.member.engine
+        engine = self.storage.engine
         driver = self.run(str(config.set_id))
         position = driver.core.bootstrap(raft_config(config))
         await engine.member.advance(position.term)
@@ -355,20 +289,10 @@ class ReplicaSet(ReplicationRole):
         driver.core.campaign_now()
 
     async def _durable(self, index: int) -> None:
-        while self.member.engine.journal.durable.index < index:
-            if self.member.engine.writer.failure is not None:
-                raise self.member.engine.writer.failure.copy()
+        while self.storage.engine.journal.durable.index < index:
+            if self.storage.engine.writer.failure is not None:
+                raise self.storage.engine.writer.failure.copy()
             await asyncio.sleep(0.01)
-
-    def was_removed(self) -> None:
-        """Take note that the primary has a configuration without this member."""
-        if not self.is_removed:
-            self.is_removed = True
-            self.member.topology_has_changed()
-
-    async def on_heartbeat(self, host: str, view: PeerView) -> None:
-        """See what another member's answer asks this one to do."""
-        await membership.on_heartbeat(self, host, view)
 
     async def change(self, config: ReplSetConfig) -> None:
         """Log another configuration and wait until it is committed.
@@ -381,6 +305,6 @@ class ReplicaSet(ReplicationRole):
         refusal = driver.core.check_config(raft_config(config))
         if refusal is not None:
             raise MongoError(Code.NEW_REPLICA_SET_CONFIGURATION_INCOMPATIBLE, refusal)
-        index = self.member.engine.writer.append_membership(config.document(internal=True))
+        index = self.storage.engine.writer.append_membership(config.document(internal=True))
         driver.schedule()
-        await self.member.engine.committed(index)
+        await self.storage.engine.committed(index)

@@ -34,19 +34,19 @@ _MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting
 
 async def execute(replica_set: ReplicaSet, request: Request, concern: Document, run: Run) -> Reply:
     """Run a command that writes and wait for its write concern."""
-    term, log_end = replica_set.member.engine.writer.term, replica_set.member.engine.log_end
+    term, log_end = replica_set.storage.engine.writer.term, replica_set.storage.engine.log_end
     failed: MongoError | None = None
     reply: Any = None
     limit = _write_timeout(concern)
     try:
         work = run(request)
-        reply = await (work if limit is None else limit.run(replica_set.member.tasks, work))
+        reply = await (work if limit is None else limit.run(replica_set.tasks, work))
     except MongoError as error:
         failed = error
     except WriteTimeoutError:
         return _unfinished(replica_set, request, concern, term)
     has_proof = (
-        replica_set.member.engine.log_end > log_end
+        replica_set.storage.engine.log_end > log_end
     )  # now: what comes later is not waited for
     failure = await settle(replica_set, concern, term, limit)
     if failure is None and not has_proof and _is_final(request.command.name):
@@ -162,15 +162,15 @@ async def settle(
 async def _wait(
     replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
 ) -> Document | None:
-    index = replica_set.member.engine.log_end
+    index = replica_set.storage.engine.log_end
     if limit is None:
-        await replica_set.member.engine.committed(index)
+        await replica_set.storage.engine.committed(index)
         return await replica_set.waiters.wait_for(index, concern) if concern else None
     from psdb_shardsvr.replication import write_concern as concerns
 
     try:
         async with asyncio.timeout(limit.left):
-            await replica_set.member.engine.committed(index)
+            await replica_set.storage.engine.committed(index)
             return await replica_set.waiters.wait_for(index, concern)
     except TimeoutError:
         assert replica_set.config is not None

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.binary import Binary
 
@@ -18,13 +18,12 @@ from psdb_base.values import Document
 from psdb_raft.messages import InstallSnapshot, from_fields, to_fields
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.raft_config import raft_config
+from psdb_shardsvr.replication.set_state import ReplicaSetState
+from psdb_shardsvr.replication.transport import Transport
 from psdb_store.engine import Engine
 from psdb_store.failures import disk_failure
 from psdb_store.files import snapshot
 from psdb_store.files.manifest import membership_of
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 PIECE_BYTES: Final = 1024 * 1024
 _REPLY_SECONDS: Final = 30.0
@@ -37,8 +36,9 @@ MANIFEST: Final = -1
 class Snapshots:
     """Transfers of one member, in both directions."""
 
-    def __init__(self, replica_set: ReplicaSet) -> None:
+    def __init__(self, replica_set: ReplicaSetState, transport: Transport) -> None:
         self._set = replica_set
+        self._transport = transport
         self._sending: dict[str, asyncio.Task[None]] = {}
         self._last_id = 0
         self._incoming: snapshot.Incoming | None = None
@@ -73,7 +73,7 @@ class Snapshots:
     async def _try(self, member_id: str) -> int | None:
         """Send a snapshot; return its index once it is installed, None when that failed."""
         log = self._set.log
-        host = self._set.transport.address(member_id)
+        host = self._transport.address(member_id)
         index: int | None = None
         try:
             if host is not None:
@@ -143,7 +143,7 @@ class Snapshots:
         )
 
     async def _ask(self, host: str, command: Document) -> None:
-        await self._set.transport.peers.request(host, command, _REPLY_SECONDS)
+        await self._transport.peers.request(host, command, _REPLY_SECONDS)
 
     def _message(self, member_id: str, pinned: snapshot.Pinned) -> InstallSnapshot:
         driver = self._set.driver
@@ -199,7 +199,7 @@ class Snapshots:
             raise _unknown()
         if self._incoming is None:
             line, self._manifest = b"".join(self._manifest), []
-            self._incoming = snapshot.Incoming(self._set.member.engine, line)
+            self._incoming = snapshot.Incoming(self._set.storage.engine, line)
         return self._incoming
 
     async def end(self, sender: str, number: int, fields: Document) -> None:

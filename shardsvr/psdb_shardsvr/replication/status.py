@@ -12,7 +12,7 @@ from bson.timestamp import Timestamp
 from psdb_base.values import Document
 from psdb_shardsvr.replication import states
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
-from psdb_shardsvr.replication.heartbeats import PeerView, op_time
+from psdb_shardsvr.replication.peer_view import PeerView, op_time
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _NO_TIME = Timestamp(0, 0)
@@ -66,7 +66,7 @@ def _hosts(config: ReplSetConfig) -> Document:
 
 
 def _last_write(replica_set: ReplicaSet) -> Document:
-    engine = replica_set.member.engine
+    engine = replica_set.storage.engine
     state, versions = engine.state, engine.versions
     return {
         "opTime": op_time(state.last_time, state.applier.applied.term),
@@ -80,12 +80,11 @@ def status(replica_set: ReplicaSet) -> Document:
     """Return the reply of `replSetGetStatus`."""
     config = replica_set.config
     assert config is not None
-    member = replica_set.member
     leader = replica_set.leader
     source = leader if leader is not None and not replica_set.is_primary else None
     document: Document = {
         "set": config.name,
-        "date": DatetimeMS(member.world.clock.now_ms()),
+        "date": DatetimeMS(replica_set.world.clock.now_ms()),
         "myState": replica_set.state,
         "term": Int64(replica_set.term),
         "syncSourceHost": "" if source is None else source.host,
@@ -96,7 +95,7 @@ def status(replica_set: ReplicaSet) -> Document:
         "votingMembersCount": len(config.voters),
         "writableVotingMembersCount": len(config.voters),
         "optimes": _optimes(replica_set),
-        "lastStableRecoveryTimestamp": member.engine.versions.committed_time,
+        "lastStableRecoveryTimestamp": replica_set.storage.engine.versions.committed_time,
     }
     if replica_set.is_primary:
         document["electionCandidateMetrics"] = {
@@ -110,7 +109,7 @@ def status(replica_set: ReplicaSet) -> Document:
 
 
 def _optimes(replica_set: ReplicaSet) -> Document:
-    engine = replica_set.member.engine
+    engine = replica_set.storage.engine
     state, versions = engine.state, engine.versions
     committed = op_time(versions.committed_time, engine.raft_log.committed_term())
     last = op_time(state.last_time, state.applier.applied.term)
@@ -129,14 +128,14 @@ def _optimes(replica_set: ReplicaSet) -> Document:
 
 
 def _row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> Document:
-    if row.member_id == replica_set.member.engine.member.id:
+    if row.member_id == replica_set.storage.engine.member.id:
         return _own_row(replica_set, config, row)
     view = replica_set.heartbeats.view(row.host)
     return _other_row(replica_set, row, view)
 
 
 def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> Document:
-    member, state = replica_set.member, replica_set.member.engine.state
+    state = replica_set.storage.engine.state
     leader = replica_set.leader
     last, date = op_time(state.last_time, state.applier.applied.term), state.last_time.time * 1000
     wall = DatetimeMS(state.last_wall)
@@ -146,7 +145,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         "health": 1.0,
         "state": replica_set.state,
         "stateStr": states.NAMES[replica_set.state],
-        "uptime": int(member.world.clock.monotonic() - member.started),
+        "uptime": int(replica_set.world.clock.monotonic() - replica_set.server.started),
         "optime": last,
         "optimeDate": DatetimeMS(date),
         "optimeDurable": last,
@@ -173,7 +172,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
 
 
 def _other_row(replica_set: ReplicaSet, row: MemberConfig, view: PeerView) -> Document:
-    now = replica_set.member.world.clock.now_ms()
+    now = replica_set.world.clock.now_ms()
     state = view.state if view.healthy or view.error else 6
     name = states.NAMES.get(state, "UNKNOWN")
     document: Document = {

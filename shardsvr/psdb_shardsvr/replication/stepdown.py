@@ -46,7 +46,7 @@ async def step_down(
             raise MongoError(
                 Code.EXCEEDED_TIME_LIMIT,
                 "No electable secondaries caught up as of "
-                f"{replica_set.member.world.clock.now_ms()}. Please use the replSetStepDown "
+                f"{replica_set.world.clock.now_ms()}. Please use the replSetStepDown "
                 "command with the argument {force: true} to force node to step down.",
             )
         driver.step_down(ticks, why)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
 from bson.timestamp import Timestamp
 
@@ -15,16 +15,17 @@ from psdb_base.values import Document
 from psdb_raft.messages import Append, Heartbeat, HeartbeatResponse, Message, from_fields, to_fields
 from psdb_server.arguments.fields import CHECKS
 from psdb_server.dispatch import templates
+from psdb_server.failpoints.registry import FailPoints
+from psdb_server.node import Node
 from psdb_shardsvr.replication import log_format
+from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.links import Parts, Peers, with_binary
+from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.frames import Message as WireMessage
 from psdb_wire.handshake import as_server
 from psdb_wire.states import PeerKind
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _RAFT_FIELD: Final = b"\x10_replSetRaft\0"
 
@@ -40,35 +41,20 @@ class Transport:
 
     """
 
-    def __init__(self, replica_set: ReplicaSet) -> None:
+    def __init__(
+        self,
+        replica_set: ReplicaSetState,
+        fail_points: FailPoints,
+        start_driver: Callable[[str], Driver],
+        before_join: Callable[[], None],
+    ) -> None:
         self._set = replica_set
-        self.peers = Peers(replica_set.member.world, self._on_down)
+        self._fail_points = fail_points
+        self._start_driver = start_driver
+        self._before_join = before_join
+        self.peers = Peers(replica_set.world, self._on_down)
         self._addresses: dict[str, str] = {}
         self._last_lines: tuple[list[bytes], bytes] = ([], b"")
-
-    def handle(
-        self, connection: Connection, wire_message: WireMessage
-    ) -> Awaitable[Result] | Result:
-        """Answer a message over a socket: those of the core at once, all else as a command.
-
-        A set exchanges many times more of them than clients send commands. They want no answer,
-        take no time and are listed nowhere; only a fail point has them go the way of commands.
-        """
-        member = self._set.member
-        if not wire_message.flags & MORE_TO_COME or not wire_message.body.startswith(
-            _RAFT_FIELD, 4
-        ):
-            return templates.handle(member, connection, wire_message)
-        if connection.kind is PeerKind.UNKNOWN and not member.world.cluster_keys:
-            # The thread by which a member of an earlier release shows that it lives greets nobody.
-            connection.greeted(PeerKind.SERVER)
-        if connection.kind is not PeerKind.SERVER or member.fail_points.active:
-            return member.handle(connection, wire_message)
-        try:
-            self.take(decode(wire_message.body))
-        except Exception as error:  # noqa: BLE001 -- as for commands; this says so in the log
-            member.error_message(error, wire_message)
-        return None
 
     def take(self, body: Document) -> None:
         """Take in a message of the core that names its sender's address."""
@@ -82,20 +68,23 @@ class Transport:
             time = body.get("time")
         except (KeyError, TypeError, ValueError, AssertionError) as error:
             raise MongoError(Code.FAILED_TO_PARSE, f"not a message of a member: {error}") from None
-        replica_set, member = self._set, self._set.member
-        if body.get("set") != replica_set.name or message.to != member.engine.member.id:
+        replica_set = self._set
+        if (
+            body.get("set") != replica_set.name
+            or message.to != replica_set.storage.engine.member.id
+        ):
             return
         driver = replica_set.driver
         if driver is None:
-            replica_set.discard_seed_data()  # the leader repeats its message
-            if replica_set.change_in_progress or member.engine.log_end:
+            self._before_join()  # the leader repeats its message
+            if replica_set.change_in_progress or replica_set.storage.engine.log_end:
                 return  # its data are of no set: they cannot become those of this one
-            driver = replica_set.run(message.group)
+            driver = self._start_driver(message.group)
         if message.group != driver.core.group:
             return
         if type(time) is Timestamp:
-            member.clock.observe(time)
-        if lines and member.fail_points.fire("stopReplProducer") is not None:
+            replica_set.clock.observe(time)
+        if lines and self._fail_points.fire("stopReplProducer") is not None:
             return  # as if it were lost; who leads is heard all the same
         if message.sender not in self._addresses and not self._is_configured(message.sender):
             self._addresses[message.sender] = sender
@@ -132,7 +121,7 @@ class Transport:
         that has other things to do, leave it no time for heartbeats for longer than an election
         takes. What they say ends with the leadership, or with the belief in the leader.
         """
-        liveness, driver = self._set.member.world.liveness, self._set.driver
+        liveness, driver = self._set.world.liveness, self._set.driver
         if liveness is None or driver is None:
             return
         core = driver.core
@@ -154,14 +143,14 @@ class Transport:
             )
             body = encode(self._envelope(message))
             found[split_address(host)] = build_op_msg(0, 0, body, flags=MORE_TO_COME)
-        liveness.send(found, as_server(self._set.member.world))
+        liveness.send(found, as_server(self._set.world))
 
     def _envelope(self, message: Message) -> Document:
         return {
             "_replSetRaft": 1,
             "set": self._set.name,
             "host": self._set.own_host,
-            "time": self._set.member.clock.now,
+            "time": self._set.clock.now,
             "m": to_fields(message),
             "$db": "admin",
         }
@@ -181,7 +170,7 @@ class Transport:
     def keep_links(self) -> None:
         """Have links to the members of the configuration, and to who else has written."""
         hosts: dict[str, None] = {}
-        own_id, config = self._set.member.engine.member.id, self._set.config
+        own_id, config = self._set.storage.engine.member.id, self._set.config
         if config is not None:
             for row in config.members:
                 if row.member_id != own_id:
@@ -209,3 +198,25 @@ def parts_of(connection: Connection) -> Parts:
     """Return what puts together the messages that come in parts on a connection."""
     parts: Parts = connection.state.setdefault("replicationParts", Parts())
     return parts
+
+
+def dispatch(
+    node: Node, transport: Transport, connection: Connection, wire_message: WireMessage
+) -> Awaitable[Result] | Result:
+    """Answer a message over a socket: those of the core at once, all else as a command.
+
+    A set exchanges many times more of them than clients send commands. They want no answer,
+    take no time and are listed nowhere; only a fail point has them go the way of commands.
+    """
+    if not wire_message.flags & MORE_TO_COME or not wire_message.body.startswith(_RAFT_FIELD, 4):
+        return templates.handle(node, connection, wire_message)
+    if connection.kind is PeerKind.UNKNOWN and not node.world.cluster_keys:
+        # The thread by which a member of an earlier release shows that it lives greets nobody.
+        connection.greeted(PeerKind.SERVER)
+    if connection.kind is not PeerKind.SERVER or node.fail_points.active:
+        return node.handle(connection, wire_message)
+    try:
+        transport.take(decode(wire_message.body))
+    except Exception as error:  # noqa: BLE001 -- as for commands; this says so in the log
+        node.error_message(error, wire_message)
+    return None

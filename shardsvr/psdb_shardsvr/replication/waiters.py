@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from bson.timestamp import Timestamp
 
@@ -13,17 +12,17 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_shardsvr.replication import write_concern as concerns
 from psdb_shardsvr.replication.config import MemberConfig
+from psdb_shardsvr.replication.links import Peers
+from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_shardsvr.replication.states import stepped_down
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 
 class ReplicationWaiters:
     """Everybody waits for `progress` and looks again: whatever moves, `wake` is called."""
 
-    def __init__(self, replica_set: ReplicaSet) -> None:
+    def __init__(self, replica_set: ReplicaSetState, peers: Peers) -> None:
         self._set = replica_set
+        self._peers = peers
         self._waiting: list[asyncio.Future[None]] = []
         self._asking: dict[str, asyncio.Future[Document]] = {}
 
@@ -49,14 +48,14 @@ class ReplicationWaiters:
         """
         asked = 0.0
         while True:
-            engine = self._set.member.engine  # a snapshot brings another
+            engine = self._set.storage.engine  # a snapshot brings another
             reached = engine.state.last_time >= after
             if not reached and self._set.is_primary:
                 engine.writer.append_noop()
                 reached = True
             if reached and (not committed or engine.versions.committed_time >= after):
                 return
-            now = self._set.member.world.clock.monotonic()
+            now = self._set.world.clock.monotonic()
             leader = self._set.leader
             if not reached and leader is not None and now - asked > 1.0:
                 asked = now
@@ -70,7 +69,7 @@ class ReplicationWaiters:
 
     def _ask_for_time(self, host: str, after: Timestamp) -> None:
         if host not in self._asking:
-            ask = self._set.transport.peers.request(host, {"_replSetAdvance": after}, 5.0)
+            ask = self._peers.request(host, {"_replSetAdvance": after}, 5.0)
             task = asyncio.ensure_future(ask)
             self._asking[host] = task
             task.add_done_callback(lambda done: self._asked(host, done))
@@ -83,12 +82,12 @@ class ReplicationWaiters:
     def check_term(self, term: int) -> None:
         """Raise 11602 if leadership was lost since `term`: what was done then may be undone."""
         driver = self._set.driver
-        if driver is None or not driver.is_serving or self._set.member.engine.writer.term != term:
+        if driver is None or not driver.is_serving or self._set.storage.engine.writer.term != term:
             raise stepped_down()
 
     def check_running(self) -> None:
         """Raise 91 when this member takes no part any more: what is waited for may never come."""
-        driver, engine = self._set.driver, self._set.member.engine
+        driver, engine = self._set.driver, self._set.storage.engine
         if driver is not None and driver.is_closed and engine.writer.failure is None:
             raise shutting_down()
 
@@ -116,7 +115,7 @@ class ReplicationWaiters:
         w = concern.get("w", 1)
         if not concerns.is_more_than_majority(config, w):
             return None
-        term = self._set.member.engine.writer.term
+        term = self._set.storage.engine.writer.term
         if self._set.driver is not None:
             self._set.driver.core.want_applied(index)
             self._set.driver.schedule()
@@ -134,7 +133,7 @@ class ReplicationWaiters:
 
         A read there shows it then; on its disk it has been for longer.
         """
-        if row.member_id == self._set.member.engine.member.id:
+        if row.member_id == self._set.storage.engine.member.id:
             return True
         driver = self._set.driver
         progress = None if driver is None else driver.core.progress.get(row.member_id)

@@ -39,7 +39,7 @@ def test_seed_18_a_snapshot_that_failed_is_ordered_again(monkeypatch: pytest.Mon
             log=ListLog().logger.bind(component="REPL"),
             transport=SimpleNamespace(address=lambda _: "there:1"),
         )
-        sender = snapshots.Snapshots(replica_set)
+        sender = snapshots.Snapshots(replica_set, replica_set.transport)
         monkeypatch.setattr(sender, "_transfer", refuse)
         sender.send("other")
         async with asyncio.timeout(10):
@@ -63,16 +63,16 @@ def test_seed_18_who_waits_for_a_time_moves_the_log_of_the_store_that_is(
                 writer=SimpleNamespace(append_noop=lambda: appended.append(name)),
             )
 
-        member = SimpleNamespace(
-            engine=engine("old", 1),
-            world=SimpleNamespace(clock=SimpleNamespace(monotonic=lambda: 0.0)),
-        )
+        storage = SimpleNamespace(engine=engine("old", 1))
+        world = SimpleNamespace(clock=SimpleNamespace(monotonic=lambda: 0.0))
 
         async def progress() -> None:
-            member.engine, replica_set.is_primary = engine("new", 2), True
+            storage.engine, replica_set.is_primary = engine("new", 2), True
 
-        replica_set: Any = SimpleNamespace(member=member, is_primary=False, leader=None)
-        waiters = ReplicationWaiters(replica_set)
+        replica_set: Any = SimpleNamespace(
+            storage=storage, world=world, is_primary=False, leader=None, peers=None
+        )
+        waiters = ReplicationWaiters(replica_set, replica_set.peers)
         monkeypatch.setattr(waiters, "progress", progress)
         request: Any = SimpleNamespace(op=SimpleNamespace(check=lambda: None))
         await waiters.wait_for_time(request, Timestamp(3, 1))
@@ -114,7 +114,7 @@ def test_seed_182_a_snapshot_does_not_end_in_another_term_than_it_began(
             ),
             transport=SimpleNamespace(peers=SimpleNamespace(request=request)),
         )
-        sender = snapshots.Snapshots(replica_set)
+        sender = snapshots.Snapshots(replica_set, replica_set.transport)
         end = InstallSnapshot(
             group="g", sender="a", to="b", term=5, index=1, index_term=1, config_index=1, config={}
         )

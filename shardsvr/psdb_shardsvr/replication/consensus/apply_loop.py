@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final, Protocol
 
 from psdb_base.errors import MongoError
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.consensus.driver import Driver
+from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
+from psdb_store.engine import Engine
+from psdb_world.log import Logger
 
 APPLY_ENTRIES: Final = 128
 """A follower applies so many entries between two turns of the loop."""
+
+
+class ApplyDriver(Protocol):
+    """The part of `Driver` that applying entries depends on."""
+
+    engine: Engine
+    log: Logger
+    storage: StorageQueue
+    noop_index: int
+    is_closed: bool
+    applies: Callable[[], bool]
+    on_progress: Callable[[], None]
+
+    def schedule(self) -> None: ...
 
 
 class ApplyLoop:
@@ -25,7 +40,7 @@ class ApplyLoop:
 
     """
 
-    def __init__(self, driver: Driver, committed: int) -> None:
+    def __init__(self, driver: ApplyDriver, committed: int) -> None:
         self.committed = committed
         self._driver = driver
         self._building: asyncio.Task[None] | None = None

@@ -4,20 +4,31 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Protocol
 
 from psdb_base.errors import MongoError
+from psdb_raft.core import Raft
 from psdb_raft.messages import Append, Message
 from psdb_shardsvr.replication.consensus.raft_config import with_configs
+from psdb_store.engine import Engine
+from psdb_world.log import Logger
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.consensus.driver import Driver
+
+class SendDriver(Protocol):
+    """The part of `Driver` that sending entries depends on."""
+
+    engine: Engine
+    core: Raft
+    log: Logger
+    is_closed: bool
+    send: Callable[[Message, list[bytes]], None]
 
 
 class LogSender:
     """Each peer gets its messages in order, also while lines of some are read from the disk."""
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: SendDriver) -> None:
         self._driver = driver
         self._queues: dict[str, deque[Message]] = {}
 

@@ -9,12 +9,22 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import Install, StorageOrder, Store, Truncate
+from psdb_store.engine import Engine
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.consensus.driver import Driver
+
+class StorageDriver(Protocol):
+    """The part of `Driver` that storing entries depends on."""
+
+    engine: Engine
+    is_closed: bool
+
+    async def install(self, message: InstallSnapshot) -> bool: ...
+
+    def orders_done(self) -> None: ...
 
 
 class StorageQueue:
@@ -26,7 +36,7 @@ class StorageQueue:
 
     """
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: StorageDriver) -> None:
         self.generation = 0
         self.working: asyncio.Task[None] | None = None
         self._driver = driver

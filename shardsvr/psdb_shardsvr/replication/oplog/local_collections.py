@@ -6,15 +6,13 @@ entries, as far back as there are any (`psdb_shardsvr.reads.oplog`).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from psdb_base.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection, Record
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 OPLOG: Final = "oplog.rs"
 CONFIG: Final = "system.replset"
@@ -24,8 +22,8 @@ VIRTUAL: Final = (OPLOG, CONFIG)
 class LocalCollections:
     """The collections of `local` that replication shows; in the engine's catalog, unsaved."""
 
-    def __init__(self, replica_set: ReplicaSet) -> None:
-        self._set = replica_set
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
         self._oplog: Collection | None = None
         self._config: Collection | None = None
 
@@ -33,7 +31,7 @@ class LocalCollections:
         """Enter the collections into the catalog: the member belongs to a set now."""
         if self._oplog is not None:
             return
-        engine = self._set.member.engine
+        engine = self._storage.engine
         random = engine.world.random
         size = engine.options.oplog_bytes
         self._oplog = Collection("local", OPLOG, random.uuid(), {"capped": True, "size": size})
@@ -55,7 +53,7 @@ class LocalCollections:
 
     def measure(self) -> None:
         """Tell how large the log is, for statistics of the collection that shows it."""
-        oplog, engine = self._oplog, self._set.member.engine
+        oplog, engine = self._oplog, self._storage.engine
         if oplog is not None:
             oplog.count = max(0, engine.commit_index - engine.journal.first_index + 1)
             oplog.data_size_bytes = engine.journal.size_bytes
