@@ -191,7 +191,7 @@ class ForkLoop:
             self._send_event({"name": self._names.pop(pid), "code": code})
 
     def _fork(self, request: dict[str, Any]) -> None:
-        _preload([request["arguments"][0]])
+        _preload(request["arguments"][:1])
         pid = os.fork()
         if pid:
             self._names[pid] = request["name"]

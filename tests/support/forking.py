@@ -30,7 +30,7 @@ from support.slices import WHOLE
 from support.sources import ROOT, modules
 
 PSDB = ("-m", "psdb")
-_CLIENT_PACKAGES = ("psdb.", "psdb_world.script_worker")
+_NOT_PRELOADED = ("psdb.container", "psdb.pytest_plugin", "psdb_world.script_worker")
 _fork_server_lock = threading.Lock()
 
 
@@ -110,6 +110,11 @@ class _ForkServerClient:
                 child = self._children.pop(event["name"])
                 child.returncode = event["code"]
                 child.exited.set()
+        for child in list(self._children.values()):  # the fork server is gone; never wait for it
+            if child.pid:
+                child.kill()
+            child.returncode = -signal.SIGKILL
+            child.exited.set()
 
     def _close(self) -> None:
         with contextlib.suppress(OSError):
@@ -161,6 +166,20 @@ def start_psdb(
         )
 
 
+def run_psdb(*arguments: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
+    """Run a `psdb` command without input, and return its exit code and output."""
+    with tempfile.TemporaryDirectory() as directory:
+        stdout, stderr = Path(directory, "stdout"), Path(directory, "stderr")
+        process = start_psdb(list(arguments), stdout, stderr)
+        try:
+            code = process.wait(timeout)
+        finally:
+            process.kill()
+        return subprocess.CompletedProcess(
+            arguments, code, stdout.read_text(encoding="utf-8"), stderr.read_text(encoding="utf-8")
+        )
+
+
 def _serve(descriptor: int) -> None:
     """Run the fork server on an inherited socket."""
     from psdb.cli import main
@@ -176,16 +195,20 @@ def _serve(descriptor: int) -> None:
             os.environ.clear()
             os.environ.update(request["environment"])
 
+    def main_then_flush(arguments: list[str]) -> int:
+        try:
+            return main(arguments)
+        finally:
+            sys.stdout.flush()  # the child leaves through os._exit
+
     os.chdir(ROOT)
-    sys.stdout.reconfigure(line_buffering=True)  # a child exits without flushing
+    sys.stdout.reconfigure(line_buffering=True)
     with collector.paused():
-        for module in ["psdb.launch.cluster", "psdb.launch.supervisor"]:
-            importlib.import_module(module)
         for module in modules():  # includes the modules that servers import on first use
-            if not module.startswith(_CLIENT_PACKAGES):
+            if not module.startswith(_NOT_PRELOADED) and not module.endswith("__main__"):
                 importlib.import_module(module)
     scratch = Path(tempfile.mkdtemp(prefix="psdb-"))  # with one, the children die with the parent
-    TestForkLoop(socket.socket(fileno=descriptor), os.dup(0), main, scratch).run([])
+    TestForkLoop(socket.socket(fileno=descriptor), os.dup(0), main_then_flush, scratch).run([])
 
 
 if __name__ == "__main__":

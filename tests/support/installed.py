@@ -40,6 +40,7 @@ def make_environment(directory: Path, *requirements: str | Path) -> Path:
         directory,
         "install",
         "--ignore-installed",
+        "--no-compile",
         "--no-deps",
         "--no-build-isolation",
         "--no-index",

@@ -2,27 +2,15 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from pymongo import MongoClient
 
+from support.forking import run_psdb
 from support.servers import Server
 
 ROOT = Path(__file__).resolve().parents[3]
-
-
-def psdb(*arguments: str, timeout: float = 20) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "psdb", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=timeout,
-        cwd=ROOT,
-        check=False,
-    )
 
 
 @pytest.mark.slow
@@ -60,8 +48,8 @@ def test_router_shard_and_config_server_as_processes(tmp_path: Path) -> None:
 
 
 def test_ping(server: Server) -> None:
-    assert psdb("ping", f"127.0.0.1:{server.port}").returncode == 0
-    assert psdb("ping", "127.0.0.1:1").returncode == 1
+    assert run_psdb("ping", f"127.0.0.1:{server.port}").returncode == 0
+    assert run_psdb("ping", "127.0.0.1:1").returncode == 1
 
 
 @pytest.mark.parametrize(
@@ -82,7 +70,7 @@ def test_flags_not_honoured_exit_2_and_name_themselves(
     arguments: tuple[str, ...], tmp_path: Path
 ) -> None:
     extra = ("--dbpath", str(tmp_path)) if arguments[:1] == ("up",) else ()
-    done = psdb(*arguments, *extra)
+    done = run_psdb(*arguments, *extra)
     assert done.returncode == 2, done.stdout + done.stderr
     if len(arguments) > 1:
         flag = arguments[-2] if len(arguments) > 2 else arguments[1]
@@ -91,12 +79,12 @@ def test_flags_not_honoured_exit_2_and_name_themselves(
 
 
 def test_a_port_in_use_exits_48(server: Server, tmp_path: Path) -> None:
-    done = psdb("up", "--port", str(server.port), "--dbpath", str(tmp_path))
+    done = run_psdb("up", "--port", str(server.port), "--dbpath", str(tmp_path))
     assert done.returncode == 48
 
 
 def test_a_dbpath_in_use_is_refused(server: Server) -> None:
-    done = psdb("up", "--port", "0", "--dbpath", str(server.dbpath))
+    done = run_psdb("up", "--port", "0", "--dbpath", str(server.dbpath))
     assert done.returncode == 100
     assert "DBPathInUse" in done.stderr or "98" in done.stderr
 

@@ -10,17 +10,12 @@ import pytest
 
 from psdb.tools.addresses import addresses_of
 from psdb.tools.status import render
+from support.forking import run_psdb
 from support.servers import Server
 
 
 def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "psdb", "status", *arguments],
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=60,
-    )
+    return run_psdb("status", *arguments)
 
 
 def test_the_default_cluster(server: Server) -> None:

@@ -14,6 +14,7 @@ import pytest
 
 from e2e.cluster.sharded_faults import change_over_failover, play
 from e2e.cluster.up import Cluster
+from support.forking import run_psdb
 from support.waiting import wait_until
 
 FIRST = int(os.environ.get("PSDB_BALANCE_FIRST", "0"))
@@ -71,13 +72,9 @@ def status_of_all_at_work(router: str) -> dict[str, Any] | None:
 
 
 def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "psdb", "status", *arguments],
-        capture_output=True,
-        text=True,
-        check=True,
-        timeout=60,
-    )
+    done = run_psdb("status", *arguments)
+    done.check_returncode()
+    return done
 
 
 def assert_is_a_screen(text: str, members: list[str]) -> None:

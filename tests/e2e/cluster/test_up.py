@@ -15,18 +15,14 @@ from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster, runs
 from integration.sharding.test_zip_codes import first_session
+from support.forking import run_psdb
 from support.waiting import wait_until
 
 
 def status(cluster: Cluster) -> dict[str, Any]:
     address = f"127.0.0.1:{cluster.processes()[0]['port']}"
-    done = subprocess.run(
-        [sys.executable, "-m", "psdb", "status", address, "--json"],
-        capture_output=True,
-        text=True,
-        check=True,
-        timeout=60,
-    )
+    done = run_psdb("status", address, "--json")
+    done.check_returncode()
     found: dict[str, Any] = json.loads(done.stdout)
     return found
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import socket
 import ssl
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,7 +15,8 @@ from pymongo.write_concern import WriteConcern
 
 from e2e.cluster.up import Cluster
 from support.certificates import Authority
-from support.servers import ROOT, Server
+from support.forking import run_psdb
+from support.servers import Server
 
 ADA = "CN=ada,OU=users,O=psdb tests"
 
@@ -189,40 +188,32 @@ def test_certificates_are_exchanged(tmp_path: Path) -> None:
         assert shown(server) != before
 
 
-def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "psdb", *arguments],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        stdin=subprocess.DEVNULL,
-    )
-
-
 @pytest.mark.long
 def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path: Path) -> None:
     address = f"localhost:{secure.port}"
     tls = ["--tls", "--tlsCAFile", authority.file]
     login = ["--username", "root", "--password", "p"]
-    assert psdb("ping", address, *tls).returncode == 0
-    assert psdb("ping", f"mongodb://{address}/?tls=true&tlsCAFile={authority.file}").returncode == 0
-    assert psdb("ping", address, "--tls").returncode == 1  # nobody vouches for the server
-    assert psdb("status", address, *tls, *login).returncode == 0
+    assert run_psdb("ping", address, *tls).returncode == 0
+    assert (
+        run_psdb("ping", f"mongodb://{address}/?tls=true&tlsCAFile={authority.file}").returncode
+        == 0
+    )
+    assert run_psdb("ping", address, "--tls").returncode == 1  # nobody vouches for the server
+    assert run_psdb("status", address, *tls, *login).returncode == 0
     uri = f"mongodb://{address}/test"
     document = tmp_path / "document.json"
     document.write_text('{"_id": 1}\n', encoding="utf-8")
-    into = psdb("import", "--uri", uri, "-c", "tools", str(document), *tls, *login)
+    into = run_psdb("import", "--uri", uri, "-c", "tools", str(document), *tls, *login)
     assert into.returncode == 0, into.stderr
-    assert psdb("import", "--uri", uri, "-c", "tools", str(document), *tls).returncode == 1
+    assert run_psdb("import", "--uri", uri, "-c", "tools", str(document), *tls).returncode == 1
     ada = [
         "--tlsCertificateKeyFile",
         str(authority.folder / "ada.pem"),
         "--authenticationMechanism",
         "MONGODB-X509",
     ]
-    assert psdb("export", "--uri", uri, "-c", "tools", *tls, *ada).stdout == '{"_id":1}\n'
-    saved = psdb("backup", str(tmp_path / "saved"), "--uri", uri, *tls, *login)
+    assert run_psdb("export", "--uri", uri, "-c", "tools", *tls, *ada).stdout == '{"_id":1}\n'
+    saved = run_psdb("backup", str(tmp_path / "saved"), "--uri", uri, *tls, *login)
     assert saved.returncode == 0, saved.stderr
 
 
