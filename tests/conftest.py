@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
 from support.budget import Budget
@@ -41,7 +41,9 @@ GROUP_ORDER = ("e2e", "sim", "integration", "unit")
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("psdb-suite", "PSDB's own test suite")
     group.addoption(
-        "--quick", action="store_true", help="omit tests marked slow and enforce the CPU budget"
+        "--quick",
+        action="store_true",
+        help="omit slow and Hypothesis tests, and enforce the CPU budget",
     )
     group.addoption(
         "--long-slice",
@@ -63,7 +65,7 @@ def is_selected(item: pytest.Item) -> bool:
     is_long = item.get_closest_marker("long") is not None
     if options.long_slice is not None:
         return is_long and is_in_slice(item.nodeid, options.long_slice)
-    if options.quick and item.get_closest_marker("slow"):
+    if options.quick and (item.get_closest_marker("slow") or is_hypothesis_test(item.obj)):
         return False
     return WHOLE or not is_long
 

@@ -12,8 +12,8 @@ from collections.abc import Generator
 
 import pytest
 
-TEST_SECONDS_MAX = 1.0
-"""Tests over 0.25 s should be marked `slow`. The limit is four times that, to absorb noise."""
+TEST_SECONDS_MAX = 2.0
+"""Tests over 0.25 s should be marked `slow`. The margin absorbs garbage collection pauses."""
 TOTAL_SECONDS_MAX = 90.0
 """Two workers take 45 s for this, which leaves 15 s of the minute for startup and collection."""
 _REFERENCE_LOOP_SECONDS = 0.007

@@ -16,7 +16,7 @@ import pytest
 WHOLE = "PSDB_WHOLE" in os.environ
 SLICES = 4
 """`--long-slice` divides the tests marked `long` into this many parts."""
-_EXAMPLES_MIN = 30
+_EXAMPLES_MIN = 20
 
 
 def size(quick: int, whole: int) -> int:
@@ -26,7 +26,7 @@ def size(quick: int, whole: int) -> int:
 
 def examples(whole: int) -> int:
     """Return the number of Hypothesis examples for a test whose full count is `whole`."""
-    return size(min(whole, max(_EXAMPLES_MIN, whole // 3)), whole)
+    return size(min(whole, max(_EXAMPLES_MIN, whole // 5)), whole)
 
 
 def long(*values: Any, **options: Any) -> Any:

@@ -10,6 +10,7 @@ import pytest
 
 from support.installed import build_wheel, make_environment, run
 from support.servers import ROOT, Server
+from support.slices import sample
 from support.sources import PACKAGES
 
 pytestmark = pytest.mark.slow
@@ -34,7 +35,7 @@ def environment(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
     return make_environment(tmp_path_factory.mktemp(request.param) / "venv", *what)
 
 
-@pytest.fixture(params=APPLICATIONS)
+@pytest.fixture(params=sample(APPLICATIONS))
 def application(request: pytest.FixtureRequest, environment: Path, tmp_path: Path) -> Path:
     """Write an application with a test of its own, and give it the environment."""
     folder = tmp_path / "application"

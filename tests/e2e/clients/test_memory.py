@@ -15,6 +15,7 @@ from pymongo import MongoClient
 from psdb.testing import ShardedCluster
 from support.memory_kit import ProbedServer, Visitors
 from support.servers import Server
+from support.slices import long
 
 MIB = 2**20
 
@@ -53,9 +54,9 @@ def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedSe
 @pytest.mark.parametrize(
     ("kind", "size"),
     [
-        pytest.param("up", 1_000_000, marks=pytest.mark.long),
-        ("member", 100_000),
-        ("replica set", 100_000),
+        long("up", 1_000_000),
+        long("member", 100_000),
+        long("replica set", 100_000),
         ("router", 100_000),
     ],
 )

@@ -10,8 +10,9 @@ import pytest
 from pymongo import MongoClient
 
 from support.servers import Server
+from support.slices import size
 
-COUNT = int(os.environ.get("PSDB_FUZZ_MESSAGES", "3000"))
+COUNT = int(os.environ.get("PSDB_FUZZ_MESSAGES", size(1000, 3000)))
 SEED = int(os.environ.get("PSDB_FUZZ_SEED", "1"))
 GROWTH_BYTES_MAX = 40 * 2**20
 

@@ -12,8 +12,9 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from support.servers import Server
+from support.slices import size
 
-ROUNDS = int(os.environ.get("PSDB_KILL_ROUNDS", "4"))
+ROUNDS = int(os.environ.get("PSDB_KILL_ROUNDS", size(2, 4)))
 WRITERS = 4
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from support.installed import build_wheel, make_environment, run
 from support.servers import ROOT
+from support.slices import long
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +29,7 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
     [
         ("shop", 5, ()),
         pytest.param("shop", 5, ("-n", "4", "--psdb-share"), marks=pytest.mark.long),
-        ("frameworks", 6, ()),
+        long("frameworks", 6, ()),
     ],
     ids=["one by one", "at once", "frameworks"],
 )

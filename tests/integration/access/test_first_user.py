@@ -11,6 +11,7 @@ from pymongo import MongoClient
 from e2e.cluster.up import Cluster
 from psdb.launch import first_user
 from support.servers import Server
+from support.slices import sample
 
 NAME, SECRET = "MONGO_INITDB_ROOT_USERNAME", "MONGO_INITDB_ROOT_PASSWORD"
 
@@ -36,7 +37,7 @@ def a_set(dbpath: Path) -> Cluster:
     return Cluster(dbpath, "--replset", "rs0")
 
 
-@pytest.mark.parametrize("made", [Server.up, a_set])
+@pytest.mark.parametrize("made", sample([Server.up, a_set]))
 def test_it_is_made_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made: Any) -> None:
     monkeypatch.setenv(NAME, "ada")
     for password in ("first", "second"):  # the second start finds a user

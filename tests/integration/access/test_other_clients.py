@@ -12,6 +12,7 @@ from support.servers import ROOT, Server
 MONGOSH = ROOT / "node_modules/.bin/mongosh"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not MONGOSH.exists(), reason="mongosh is not there: run tests/tools.sh")
 def test_mongosh(tmp_path):
     with Server.up(tmp_path / "data", "--auth") as server:

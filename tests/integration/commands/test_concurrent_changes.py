@@ -12,8 +12,10 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
+from support.slices import size
+
 THREADS = 16
-ROUNDS = 6
+ROUNDS = size(2, 6)
 Step = Callable[[Any], Any]
 
 

@@ -17,6 +17,7 @@ from psdb.testing import ReplicaSet, ShardedCluster
 from psdb_wire.frames import build_op_msg
 from support.errors import code_of
 from support.servers import RawClient, Server
+from support.slices import sample
 from support.waiting import wait_until
 
 IDS = [0, 1, Int64(1), 1.0, True, "a", "longer", None, [1], {"$gt": 0}, {"a": 1}, 2, 3, 4]
@@ -35,7 +36,7 @@ UPDATES = [
 ]
 
 
-@pytest.fixture(scope="module", params=["one process", "replica set"])
+@pytest.fixture(scope="module", params=sample(["one process", "replica set"]))
 def client(request, tmp_path_factory):
     flags = ("--setParameter", "enableTestCommands=1")
     with (

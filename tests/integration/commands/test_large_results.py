@@ -12,6 +12,7 @@ from pymongo.collection import Collection
 from pymongo.errors import ExecutionTimeout, OperationFailure
 
 from support.servers import Server
+from support.slices import sample
 
 Coll = Collection[dict[str, Any]]
 COUNT, MEGABYTES = 24, 2
@@ -46,7 +47,7 @@ def numbers(big: Coll) -> Coll:
 @pytest.mark.parametrize(
     "batch_size", [0, *(pytest.param(size, marks=pytest.mark.long) for size in (2, 1000))]
 )
-@pytest.mark.parametrize("projection", [None, {"x": 1}, {"y": 0}])
+@pytest.mark.parametrize("projection", sample([None, {"x": 1}, {"y": 0}]))
 def test_no_document_is_lost_between_large_batches(
     big: Coll, batch_size: int, projection: Any
 ) -> None:

@@ -85,6 +85,7 @@ def test_a_join_is_not_ruled_by_the_foreign_collections_collation(cluster: Clust
     assert [doc["m"] for doc in found] == [[], []]
 
 
+@pytest.mark.slow
 def test_a_join_without_an_index_reads_the_foreign_collection_once(
     cluster: Cluster, spread: str
 ) -> None:
@@ -243,6 +244,7 @@ def little_memory(cluster: Cluster) -> Iterator[None]:
     router.parameters.set(BIG, before)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("little_memory")
 @pytest.mark.parametrize("stage", [
     {"$group": {"_id": "$v", "n": {"$sum": 1}}},
@@ -375,6 +377,7 @@ def sink(cluster: Cluster) -> str:
     return name
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("sink")
 @pytest.mark.parametrize("pipeline", LONG)
 def test_a_pipeline_that_writes_on_the_router_can_be_killed(

@@ -39,6 +39,7 @@ def both(zips: list[Doc], pipeline: list[Doc]) -> list[Doc]:
     return whole
 
 
+@pytest.mark.slow
 def test_states_with_populations_above_ten_million(zips: list[Doc]) -> None:
     pipeline = [
         {"$group": {"_id": "$state", "totalPop": {"$sum": "$pop"}}},
@@ -52,6 +53,7 @@ def test_states_with_populations_above_ten_million(zips: list[Doc]) -> None:
     assert len(found) > 5
 
 
+@pytest.mark.slow
 def test_average_city_population_by_state(zips: list[Doc]) -> None:
     pipeline = [
         {"$group": {"_id": {"state": "$state", "city": "$city"}, "pop": {"$sum": "$pop"}}},
@@ -67,6 +69,7 @@ def test_average_city_population_by_state(zips: list[Doc]) -> None:
     assert found == {state: sum(pops) / len(pops) for state, pops in states.items()}
 
 
+@pytest.mark.slow
 def test_largest_and_smallest_cities_by_state(zips: list[Doc]) -> None:
     pipeline = [
         {"$group": {"_id": {"state": "$state", "city": "$city"}, "pop": {"$sum": "$pop"}}},
@@ -108,6 +111,7 @@ def test_cities_with_most_codes(zips: list[Doc]) -> None:
     assert [(-doc["count"], doc["_id"]) for doc in both(zips, pipeline)] == expected
 
 
+@pytest.mark.slow
 def test_latitudes_in_buckets(zips: list[Doc]) -> None:
     lat = {"$arrayElemAt": ["$loc", 1]}
     pipeline = [{"$bucket": {"groupBy": lat, "boundaries": [0, 30, 40, 50], "default": "other"}}]

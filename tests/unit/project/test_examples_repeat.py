@@ -20,6 +20,7 @@ def drawn():
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not settings().derandomize, reason="a soak draws other examples each time")
 def test_an_import_changes_no_example(tmp_path, monkeypatch):
     before = drawn()

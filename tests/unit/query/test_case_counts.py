@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.case_tables import is_case, modules, rows
 
 
@@ -9,6 +11,7 @@ def count(folder: str) -> int:
     return sum(is_case(row) for module in modules(folder) for _name, row in rows(module))
 
 
+@pytest.mark.slow
 def test_cases_of_the_query_language() -> None:
     assert count("query") >= 2500
 

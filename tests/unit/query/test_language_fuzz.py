@@ -6,6 +6,8 @@ import copy
 import os
 from typing import Any
 
+import pytest
+
 from psdb_base import bson_codec, order
 from psdb_base.errors import MongoError
 from psdb_base.values import MISSING, Document
@@ -145,6 +147,7 @@ def run(number: int) -> Statement:
     return one
 
 
+@pytest.mark.slow
 def test_statements_end_in_a_result_or_an_error() -> None:
     for number in range(FIRST, FIRST + COUNT):
         run(number)

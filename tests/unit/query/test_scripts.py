@@ -291,6 +291,7 @@ def test_calls(engine: Scripts, page: str, source: str, argument: Any, result: A
     assert same(call(engine, source, argument), result), page
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("page", "source", "code", "message"), FAILURES)
 def test_failures(engine: Scripts, page: str, source: str, code: int, message: str) -> None:
     with pytest.raises(MongoError) as caught:

@@ -121,6 +121,7 @@ def test_an_update_gives_a_document_or_an_error(
         assert type(found.get("_id")) in (int, ObjectId) or upsert
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["$set", "$unset", "$min", "$max", "$addToSet", "$pullAll"])
 def test_doing_it_twice_is_doing_it_once(name: str) -> None:
     paths = st.sampled_from(["a", "b", "c", "a.b", "a.0", "b.x", "a.b.c", "a.$[]"])

@@ -368,6 +368,7 @@ def test_a_changed_document_keeps_its_place_or_goes() -> None:
     assert ids[:4] == [0, 1, 2, 5]
 
 
+@pytest.mark.slow
 def test_many_documents_at_one_place_are_taken_in_turns() -> None:
     documents = [{"_id": n, "loc": [1, 2]} for n in range(3000)]
     for key in ("2dsphere", "2d"):

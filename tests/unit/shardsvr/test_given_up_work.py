@@ -13,6 +13,7 @@ from psdb_server.dispatch.operations import Operations
 from psdb_world.real import RealClock
 
 
+@pytest.mark.slow
 def test_its_error_is_not_reported_as_lost() -> None:
     lost: list[Any] = []
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import pytest
+
 from psdb_base.values import Document
 from support.planner_kit import Kit
+from support.slices import size
 
 CASES = 500
 EACH = 5
@@ -51,10 +54,11 @@ def collection(chance: random.Random, kinds: list[int]) -> tuple[Kit, list[str]]
     return Kit(documents, [{"key": k, "name": n} for n, k in indexes.items()]), list(indexes)
 
 
+@pytest.mark.slow
 def test_no_plan_looks_at_three_times_the_documents_of_the_best() -> None:
     """The best plan is the one that looks at the fewest keys and documents together."""
     wrong = []
-    for seed in range(CASES // EACH):
+    for seed in range(size(CASES // 4, CASES) // EACH):
         chance = random.Random(seed)
         kinds = [chance.randrange(4) for _ in range(4)]
         kit, names = collection(chance, kinds)
@@ -79,6 +83,7 @@ def looked(kit: Kit, query: Document, **options: Any) -> tuple[int, int]:
     return stats["totalDocsExamined"], stats["totalKeysExamined"]
 
 
+@pytest.mark.slow
 def test_an_order_is_not_worth_a_whole_collection() -> None:
     # The index on `a` has a first batch long before the one on `c` has all it must sort.
     kit = Kit(

@@ -18,7 +18,7 @@ from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import compile_filter
 from psdb_query.sorting import compile_sort
 from support.planner_kit import ENV, Kit, run, stages_of
-from support.slices import examples
+from support.slices import examples, sample
 
 SCALARS = st.one_of(
     st.integers(-3, 3),
@@ -200,7 +200,7 @@ SORTS: list[Document | None] = [None, {"b": 1}, {"a.y": -1}, {"a.x": 1}, {"a.x":
                                 {"b": -1, "a.y": 1}]  # fmt: skip
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", sample(range(25), 6))
 def test_elements_of_one_array_are_kept_apart(seed: int) -> None:
     rng = random.Random(seed)
     specs = [_array_index(rng) for _ in range(rng.randint(1, 3))]
@@ -290,7 +290,7 @@ def test_a_hint_does_not_change_what_is_found(
     assert natural == (expected[::-1] if backward else expected)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", sample(range(40), 10))
 def test_writes_between_batches_lose_and_repeat_nothing(seed: int) -> None:
     """Documents that are left alone come exactly once, and what comes matches."""
     rng = random.Random(seed)

@@ -20,6 +20,7 @@ from psdb_shardsvr.planning.plan_cache import SLACK, cache_of
 from psdb_shardsvr.planning.planner import _candidates, _finish
 from psdb_shardsvr.planning.query import Query
 from support.planner_kit import ENV, Kit, run, stages_of
+from support.slices import sample
 
 IXSCAN = ["FETCH", "IXSCAN"]
 COLLSCAN = ["COLLSCAN"]
@@ -325,7 +326,7 @@ def test_a_winner_that_disappoints_is_tried_again() -> None:
     assert other["inputStage"]["indexName"] == "b_1"
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", sample(range(25), 6))
 def test_no_more_is_looked_at_than_three_times_the_best(seed: int) -> None:
     """Of all candidates the one chosen examines at most thrice what the best would."""
     rng = random.Random(seed)
@@ -374,6 +375,7 @@ def test_a_plan_looks_at_a_bounded_amount_at_a_time(kit: Kit) -> None:
     assert [record.document()["x"] for record in [execution.first()] if record] == [4999]
 
 
+@pytest.mark.slow
 def test_sorting_more_than_fits_in_the_first_form() -> None:
     rng = random.Random(1)
     kit = Kit([{"x": rng.random(), "y": i % 7} for i in range(25_000)])

@@ -14,6 +14,7 @@ from psdb_store.engine import Engine
 from psdb_store.log.lines import PREFIX_BYTES, seal
 from psdb_world.ports import World
 from support.simdisk import SimDisk
+from support.slices import sample
 from support.store_kit import check_consistent, open_engine, put, results_of, run, state_of
 from support.store_workload import INDEXES, Workload
 
@@ -27,7 +28,8 @@ async def _win(engine: Engine, term: int) -> None:
     await engine.committed(engine.raft_log.begin_term(term))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sample(range(12), 3))
 def test_a_follower_has_the_leaders_state_at_every_commit(seed: int) -> None:
     async def main(world: World) -> None:
         rng = random.Random(seed)
@@ -125,6 +127,7 @@ def test_lines_that_do_not_fit_are_refused() -> None:
     run(main, SimDisk())
 
 
+@pytest.mark.slow
 def test_a_power_cut_while_segments_are_cut_away_leaves_no_gap() -> None:
     """Their names went in any order: a later segment could stay without the one before it."""
     images: list[SimDisk] = []

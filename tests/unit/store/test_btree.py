@@ -14,6 +14,7 @@ from psdb_base.errors import MongoError
 from psdb_store.indexes import btree
 from psdb_store.indexes.btree import BTree
 from support.simdisk import SimDisk
+from support.slices import sample
 from support.store_kit import check_consistent, open_engine, put, run
 
 
@@ -23,7 +24,7 @@ def small(monkeypatch):
         monkeypatch.setattr(btree, name, value)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", sample(range(10), 2))
 def test_they_are_a_sorted_set(small, seed):
     def draw():
         return bytes(rng.choices(b"\0a\xff", k=rng.randrange(4))) * rng.choice([1] * 9 + [3000])
@@ -82,7 +83,7 @@ def test_an_entry_takes_little_more_than_its_bytes_once_packed(monkeypatch, open
     assert low < bytes_held(ours) / ours.count < high
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", sample(range(30), 7))
 def test_writes_in_every_turn_of_a_build(small, seed):
     async def scenario(world):
         rng, engine = random.Random(seed), await open_engine(world, slice_documents=3)

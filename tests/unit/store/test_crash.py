@@ -10,7 +10,7 @@ from support.simdisk import SimDisk
 from support.slices import size
 from support.store_workload import recover, workload
 
-POINTS = int(os.environ.get("PSDB_CRASH_POINTS", size(200, 500)))
+POINTS = int(os.environ.get("PSDB_CRASH_POINTS", size(100, 500)))
 POINTS_PER_RUN = 25
 FIRST = int(os.environ.get("PSDB_CRASH_FIRST", "0"))
 """Seed of the first run."""

@@ -86,6 +86,7 @@ def failures(left_out: str) -> Iterator[int]:
             yield seed
 
 
+@pytest.mark.slow
 def test_the_sites_are_the_known_ones() -> None:
     assert all_sites() == sorted([*OFTEN, *RARE])
 

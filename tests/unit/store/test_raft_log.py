@@ -15,6 +15,7 @@ from psdb_store.engine import Engine
 from psdb_store.files import snapshot
 from psdb_world.ports import World
 from support.simdisk import SimDisk
+from support.slices import sample
 from support.store_kit import check_consistent, open_engine, run, state_of
 
 REFUSAL = MongoError(Code.NOT_WRITABLE_PRIMARY, "not primary")
@@ -160,7 +161,7 @@ def test_indexes_hold_what_was_saved_and_undone_and_saved_again() -> None:
     run(main, SimDisk(1))
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", sample(range(8), 2))
 def test_segments_that_a_cut_removed_do_not_come_back(seed: int) -> None:
     disk = SimDisk(seed)
 

@@ -125,6 +125,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_process_that_ends_without_a_word_loses_nothing(tmp_path: Path) -> None:
     dbpath = tmp_path / "db"
     acknowledged = -1

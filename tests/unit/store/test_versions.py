@@ -20,7 +20,7 @@ from psdb_store.records.states import Committed
 from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
 from support.simdisk import SimDisk
-from support.slices import size
+from support.slices import sample, size
 from support.store_kit import check_consistent, open_engine, put, results_of, run, state_of
 
 
@@ -86,6 +86,7 @@ INDEXES: list[dict[str, Any]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(size(3, 10)))
 def test_views_see_one_moment_whatever_is_written(seed: int) -> None:
     async def main(world: World) -> None:
@@ -154,7 +155,8 @@ async def _make_collection(engine: Engine) -> Collection:
     return c
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sample(range(5), 2))
 def test_the_committed_state_is_that_at_the_commit_point(seed: int) -> None:
     """Whatever is executed beyond it, and undone, and how far ever it moves."""
 
@@ -218,7 +220,7 @@ def _check_committed(committed: Committed, state: dict[int, bytes], rng: random.
             assert pairs == (wanted[::-1] if reverse else wanted)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", sample(range(10), 2))
 def test_undo_gives_the_state_at_the_commit_point(seed: int) -> None:
     """Entries that were not committed vanish from memory, sessions, indexes and the log."""
 
@@ -329,7 +331,8 @@ def test_undo_during_an_index_build() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sample(range(4), 2))
 def test_history_is_read_at_any_cluster_time_of_the_window(seed: int) -> None:
     async def main(world: World) -> None:
         rng = random.Random(seed)

@@ -26,6 +26,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "code"), [("stops", 0), ("hangs", 1), ("hangs while it stops", 1)])
 def test_a_process_ends_when_its_pipe_closes(how: str, code: int) -> None:
     process = subprocess.Popen(

@@ -19,6 +19,7 @@ from psdb_wire.frames import (
     parse,
 )
 from psdb_wire.server import Server
+from support.slices import sample
 from support.wire_kit import build_op_query
 
 BODY = bson.encode({"insert": "c", "$db": "d", "lsid": {"id": bson.Binary(b"x" * 16, 4)}})
@@ -66,7 +67,7 @@ def echo(connection, message):
     return build_op_msg(0, message.request_id, message.body)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", sample(range(6), 2))
 @pytest.mark.parametrize("handler", [echo, echo_later])
 def test_mutated_messages(world, attach, log, seed, handler):
     async def run():
@@ -99,7 +100,7 @@ def test_mutated_messages(world, attach, log, seed, handler):
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", sample(range(4), 2))
 def test_random_bytes(world, attach, seed):
     async def run():
         rng = random.Random(seed)
