@@ -150,7 +150,7 @@ def expanded(argv: list[str]) -> list[str]:
     path = _path_in(argv)
     if path is None or argv[0] not in DEFAULT_PORTS:
         return argv
-    flags = _flags_of(path, argv[0])
+    flags = flags_of(path, argv[0])
     if implies_auth(flags) and "--transitionToAuth" not in (*flags, *argv):
         flags.append("--auth")
     return [argv[0], *flags, *argv[1:]]
@@ -213,7 +213,7 @@ def _load(path: str) -> dict[str, Any]:
     return dict(_flattened(content))
 
 
-def _flags_of(path: str, command: str) -> list[str]:
+def flags_of(path: str, command: str) -> list[str]:
     flags: list[str] = []
     for name, value in _load(path).items():
         rule = OPTIONS.get(name)

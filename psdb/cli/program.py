@@ -67,7 +67,7 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
 
         return show(options.addresses, as_json=options.json, watch_seconds=options.watch)
     if options.command == "shell":
-        from psdb.shell.command import run as run_shell
+        from psdb.shell.repl import run as run_shell
 
         return run_shell(options)
     if options.command == "dashboard":

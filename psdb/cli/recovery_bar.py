@@ -1,4 +1,4 @@
-"""The bar that a person sees while servers read a large folder."""
+"""The terminal progress bar shown while servers load their data at startup."""
 
 from __future__ import annotations
 
@@ -11,38 +11,38 @@ from typing import Final
 
 import orjson
 
-from psdb.cli.progress import DRAWN_SECONDS, Progress
+from psdb.cli.progress import REDRAW_SECONDS, Progress
 
 _LOADING: Final = 7100006
-"""The id of the log's line that says how far a start is."""
+"""The id of the log message that reports loading progress."""
 _TAIL_BYTES: Final = 4096
 
 
-def _is_watched() -> bool:
+def _is_terminal() -> bool:
     return sys.stderr is not None and sys.stderr.isatty()
 
 
 def of_this_process() -> Callable[[int, int], None] | None:
-    """Return what a store tells how far it is; None where nobody looks on."""
-    return Progress("psdb", 0, "documents").reach_of if _is_watched() else None
+    """Return the storage engine's progress callback, or None if stderr is not a terminal."""
+    return Progress("psdb", 0, "documents").update if _is_terminal() else None
 
 
 async def of_children(logs: list[Path]) -> None:
-    """Show how far other processes are, by their logs, until this is cancelled."""
-    if not _is_watched():
+    """Show the combined progress of child processes, read from their logs, until canceled."""
+    if not _is_terminal():
         return
-    known: dict[Path, tuple[int, int]] = {}
+    counts: dict[Path, tuple[int, int]] = {}
     with Progress("psdb", 0, "documents") as bar:
         while True:
-            await asyncio.sleep(DRAWN_SECONDS)
+            await asyncio.sleep(REDRAW_SECONDS)
             for log in logs:
-                _, total = known.get(log, (0, 0))
-                known[log] = _loading(log) or (total, total)
-            bar.reach_of(*map(sum, zip(*known.values(), strict=True)))
+                _, total = counts.get(log, (0, 0))
+                counts[log] = _loading(log) or (total, total)
+            bar.update(*map(sum, zip(*counts.values(), strict=True)))
 
 
 def _loading(log: Path) -> tuple[int, int] | None:
-    """Return how far a server is, if that is the last thing that it has said."""
+    """Return the loaded and total document counts if the log's last line reports them."""
     with suppress(OSError, LookupError, TypeError, ValueError), log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - _TAIL_BYTES))
         line = orjson.loads(file.read().splitlines()[-1])

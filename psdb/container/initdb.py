@@ -71,8 +71,10 @@ def initialize(
 
 
 def _temporary_server(options: argparse.Namespace, replica_set: str | None) -> list[str]:
-    # Scripts expect mongod's default port. A set's configuration has to name the final port.
-    use_mongod_port = options.port in DEFAULT_PORTS.values() and replica_set is None
+    # Scripts expect mongod's default port, but a set's configuration and a cluster's layout store
+    # the port, so they need the final one.
+    stores_port = replica_set is not None or options.command == "up"
+    use_mongod_port = options.port in DEFAULT_PORTS.values() and not stores_port
     arguments = [options.command, "--port", str(MONGOD_PORT if use_mongod_port else options.port)]
     arguments += value_flags(options, "dbpath", "keyFile", *STORAGE_FLAGS) + tuning_flags(options)
     if options.tls is not None:

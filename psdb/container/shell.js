@@ -1,5 +1,5 @@
-// The functions of mongosh that the scripts of a container's first start use. A value of BSON is
-// the object that Extended JSON has for it.
+// The subset of the mongosh API that init scripts commonly use. BSON values are represented by
+// their Extended JSON objects.
 "use strict";
 (function (global) {
   const { __command: command, __print: print, __db, __environment } = global;
@@ -38,7 +38,7 @@
   const indexName = (keys) => Object.entries(keys).map((pair) => pair.join("_")).join("_");
   const withId = (document) => ("_id" in document ? document : { _id: newId(), ...document });
 
-  // What find and aggregate return: asked when its documents are wanted.
+  // The result of find and aggregate. The command runs when its documents are first needed.
   class Cursor {
     constructor(db, request) { this.db = db; this.request = request; }
     with(options) { Object.assign(this.request, options); return this; }
@@ -121,7 +121,7 @@
     grantRolesToUser(grantRolesToUser, roles) { return run(this._name, { grantRolesToUser, roles }); },
     dropUser(dropUser) { return run(this._name, { dropUser }); },
     getUsers() { return run(this._name, { usersInfo: 1 }).users; },
-    auth() { return { ok: 1 }; }, // whoever runs these scripts has logged in
+    auth() { return { ok: 1 }; }, // the temporary server requires no authentication
     dropDatabase() { return run(this._name, { dropDatabase: 1 }); },
   };
 

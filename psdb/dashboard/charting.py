@@ -1,4 +1,4 @@
-"""Charts of a collection: which fields can be drawn, and the pipeline that counts for one."""
+"""Bar charts of a collection: field discovery and the aggregation pipelines that group values."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from psdb_base.values import Document
 BARS_MAX: Final = 24
 _DEPTH_MAX: Final = 3
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d([T ].*)?")
-_SPANS: Final = (  # the longest span in days, how its parts are named, and how long such a name is
+_SPANS: Final = (  # (maximum range in days, bucket format, length of a formatted bucket)
     (3, "%Y-%m-%d %H:00", 13),
     (75, "%Y-%m-%d", 10),
     (1500, "%Y-%m", 7),
@@ -28,7 +28,7 @@ _MEASURES: Final = ("avg", "max", "min", "sum")
 
 
 def fields_of(rows: Iterable[Document]) -> list[Document]:
-    """Return name, kind and number of distinct values of each field that a chart can be made of."""
+    """Return the name, kind and number of distinct values of each field that can be charted."""
     kinds: dict[str, Counter[str]] = {}
     values: dict[str, set[str]] = {}
     lists = set()
@@ -43,12 +43,12 @@ def fields_of(rows: Iterable[Document]) -> list[Document]:
     return [
         {
             "name": name,
-            "kind": found.most_common(1)[0][0],
+            "kind": counts.most_common(1)[0][0],
             "distinct": len(values[name]),
-            "seen": found.total(),
+            "seen": counts.total(),
             "list": name in lists,
         }
-        for name, found in kinds.items()
+        for name, counts in kinds.items()
     ]
 
 
@@ -59,7 +59,7 @@ def _leaves(row: Document, path: str, depth: int) -> Iterable[tuple[str, Any, bo
         if isinstance(value, dict) and depth < _DEPTH_MAX:
             yield from _leaves(value, f"{path}{name}.", depth + 1)
         elif isinstance(value, list):
-            yield from ((f"{path}{name}", one, True) for one in value)
+            yield from ((f"{path}{name}", element, True) for element in value)
         else:
             yield f"{path}{name}", value, False
 
@@ -77,29 +77,24 @@ def _kind(value: Any) -> str:
 
 
 def chart(
-    collection: Collection[Document], request: Document, matching: Document, limit_ms: int
+    collection: Collection[Document], request: Document, query_filter: Document, limit_ms: int
 ) -> Document:
-    """Return the bars of a chart: what stands below each, and how high it is.
+    """Return the label and value of each bar.
 
-    Args:
-        collection: Whose documents are counted.
-        request: `field`, `kind`, `list` and `distinct` from `fields_of`; `measure` and `of`,
-            a number's field.
-        matching: The filter.
-        limit_ms: How long it may take.
-
+    The request has `field`, `kind`, `list` and `distinct` as returned by `fields_of`. A bar counts
+    documents, unless `measure` names an accumulator to apply to the numeric field `of`.
     """
     path = f"${request['field']}"
-    found: list[Document] = [{"$match": matching}] if matching else []
+    stages: list[Document] = [{"$match": query_filter}] if query_filter else []
     if request.get("list"):
-        found.append({"$unwind": path})
-    key, order, step = _key(collection, found, request, limit_ms)
+        stages.append({"$unwind": path})
+    key, order, step = _key(collection, stages, request, limit_ms)
     group: Document = {"_id": key, "value": _measure(request)}
     by_height = order == "height"
     rows = list(
         collection.aggregate(
             [
-                *found,
+                *stages,
                 {"$group": group},
                 {"$sort": {"value": -1, "_id": 1} if by_height else {"_id": 1}},
                 {"$limit": (BARS_MAX if by_height else 500) + 1},
@@ -110,7 +105,7 @@ def chart(
     more = by_height and len(rows) > BARS_MAX
     return {
         "bars": [
-            {"label": _label(row["_id"], step), "value": _plain(row["value"])}
+            {"label": _label(row["_id"], step), "value": _to_float(row["value"])}
             for row in rows[: BARS_MAX if by_height else 500]
             if row["_id"] is not None
         ],
@@ -127,56 +122,58 @@ def _measure(request: Document) -> Document:
 
 
 def _key(
-    collection: Collection[Document], found: list[Document], request: Document, limit_ms: int
+    collection: Collection[Document], stages: list[Document], request: Document, limit_ms: int
 ) -> tuple[Any, str, float]:
-    """Return what the documents are grouped by, the order of the bars, and a number's step."""
+    """Return the `$group` key, the order of the bars, and the bucket width of a numeric field."""
     path, kind = f"${request['field']}", request.get("kind")
     if kind not in ("date", "day", "number"):
         return path, "height", 0.0
     if kind == "number" and request.get("distinct", 0) <= BARS_MAX:
         return path, "value", 0.0
-    ends = next(
+    bounds = next(
         iter(
             collection.aggregate(
-                [*found, {"$group": {"_id": None, "low": {"$min": path}, "high": {"$max": path}}}],
+                [*stages, {"$group": {"_id": None, "low": {"$min": path}, "high": {"$max": path}}}],
                 maxTimeMS=limit_ms,
             )
         ),
         None,
     )
-    if ends is None or ends["low"] is None:
+    if bounds is None or bounds["low"] is None:
         return path, "value", 0.0
-    low, high = ends["low"], ends["high"]
+    low, high = bounds["low"], bounds["high"]
     if kind == "day" and isinstance(low, str) and isinstance(high, str):
         days = (datetime.fromisoformat(high[:10]) - datetime.fromisoformat(low[:10])).days
-        size = next(size for most, _form, size in _SPANS if days <= most)
+        size = next(size for max_days, _format, size in _SPANS if days <= max_days)
         return {"$substrCP": [path, 0, size]}, "value", 0.0
     if kind == "date" and isinstance(low, datetime | DatetimeMS):
         days = int((_ms(high) - _ms(low)) / 86_400_000)
-        form = next(form for most, form, _size in _SPANS if days <= most)
-        return {"$dateToString": {"date": path, "format": form}}, "value", 0.0
-    if not all(isinstance(end, int | float | Decimal128) for end in (low, high)):
+        date_format = next(
+            date_format for max_days, date_format, _size in _SPANS if days <= max_days
+        )
+        return {"$dateToString": {"date": path, "format": date_format}}, "value", 0.0
+    if not all(isinstance(bound, int | float | Decimal128) for bound in (low, high)):
         return path, "value", 0.0
-    step = nice_step((float(_plain(high)) - float(_plain(low))) / BARS_MAX)
+    step = nice_step((float(_to_float(high)) - float(_to_float(low))) / BARS_MAX)
     return {"$multiply": [{"$floor": {"$divide": [path, step]}}, step]}, "value", step
 
 
-def nice_step(least: float) -> float:
-    """Return the smallest of 1, 2, 5, 10, … that is not below a number."""
-    power = 10.0 ** math.floor(math.log10(least)) if least > 0 else 1.0
-    return next(power * one for one in (1, 2, 5, 10, 20) if power * one >= least * 0.999)
+def nice_step(minimum: float) -> float:
+    """Round up to 1, 2 or 5 times a power of ten."""
+    power = 10.0 ** math.floor(math.log10(minimum)) if minimum > 0 else 1.0
+    return next(power * factor for factor in (1, 2, 5, 10, 20) if power * factor >= minimum * 0.999)
 
 
 def _ms(value: datetime | DatetimeMS) -> int:
     return int(value if isinstance(value, DatetimeMS) else DatetimeMS(value))
 
 
-def _plain(value: Any) -> Any:
+def _to_float(value: Any) -> Any:
     return float(value.to_decimal()) if isinstance(value, Decimal128) else value
 
 
 def _label(value: Any, step: float) -> str:
-    value = _plain(value)
+    value = _to_float(value)
     if isinstance(value, float):
         return f"{value:.10g}" + (f" – {value + step:.10g}" if step else "")
     return str(value)

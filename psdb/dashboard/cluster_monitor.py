@@ -134,7 +134,7 @@ class ClusterMonitor:
         for router in self._catalog.routers:
             if router not in known:
                 wanted[router] = None
-        seed_names = {self._servers[seed].hello.get("seed_names", seed) for seed in self._seeds}
+        seed_names = {self._servers[seed].hello.get("me", seed) for seed in self._seeds}
         for address in wanted:
             if address not in self._servers and address not in seed_names:
                 self._servers = {**self._servers, address: self._start_monitor(address)}

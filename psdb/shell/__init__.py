@@ -1,1 +1,1 @@
-"""`psdb shell`: a few words for looking at data and changing it, without a language to learn."""
+"""`psdb shell`: a minimal interactive shell for querying and modifying data."""

@@ -1,7 +1,7 @@
-"""Python's lambdas as MongoDB's filters: `lambda d: d["age"] > 30 and "red" in d["tags"]`.
+"""A compiler from Python lambdas to query filters: `lambda d: d["age"] > 30 and d["active"]`.
 
-The text is parsed and never executed. What has no counterpart in the query language is refused with
-the reason. As everywhere in MongoDB, a list matches when one of its elements does.
+The text is parsed, never executed. A construct without an equivalent in the query language is
+rejected. As in any MongoDB filter, an array matches if one of its elements does.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _COMPARE: Final[dict[type[ast.cmpop], str]] = {
     ast.LtE: "$lte",
     ast.NotEq: "$ne",
 }
-_TURNED: Final = {"$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
+_MIRRORED: Final = {"$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
 _ARITHMETIC: Final[dict[type[ast.operator], str]] = {
     ast.Add: "$add",
     ast.Div: "$divide",
@@ -43,52 +43,47 @@ _ARITHMETIC: Final[dict[type[ast.operator], str]] = {
     ast.Sub: "$subtract",
 }
 _PATTERNS: Final = {"endswith": "{}$", "startswith": "^{}"}
-_VALUES: Final[dict[str, Callable[..., Any]]] = {"ObjectId": ObjectId, "datetime": _date}
-_EMPTY: Final[list[Any]] = [None, False, 0, "", [], {}]
+_CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {"ObjectId": ObjectId, "datetime": _date}
+_FALSY: Final[list[Any]] = [None, False, 0, "", [], {}]
 
 
 class LambdaError(ValueError):
-    """A lambda that is no filter; the message says why."""
+    """A lambda cannot be compiled to a filter."""
 
 
-def compiled(text: str) -> Document:
-    """Return the filter that a lambda stands for.
-
-    Raises:
-        LambdaError: It stands for none.
-
-    """
+def compile_filter(text: str) -> Document:
+    """Compile a lambda to a filter. Raises LambdaError if it has no equivalent."""
     try:
-        found = ast.parse(text.strip(), mode="eval").body
-        if not isinstance(found, ast.Lambda) or len(found.args.args) != 1:
+        result = ast.parse(text.strip(), mode="eval").body
+        if not isinstance(result, ast.Lambda) or len(result.args.args) != 1:
             raise LambdaError('expected a lambda of one document: lambda d: d["age"] > 30')
-        return _Compiler(found.args.args[0].arg).condition(found.body)
+        return _Compiler(result.args.args[0].arg).condition(result.body)
     except SyntaxError as error:
         raise LambdaError(f"{error.msg} (column {error.offset})") from None
     except (MemoryError, RecursionError):
-        raise LambdaError("it is nested too deeply") from None
+        raise LambdaError("the lambda is nested too deeply") from None
 
 
 class _Compiler:
-    """Compiles conditions about one document."""
+    """Compiles the body of a lambda whose parameter is `name`."""
 
     def __init__(self, name: str) -> None:
         self._name = name
 
     def condition(self, node: ast.expr) -> Document:
-        """Return the filter of an expression that is true or false."""
+        """Compile an expression that is used as a Boolean."""
         if isinstance(node, ast.BoolOp):
             operator = "$and" if isinstance(node.op, ast.And) else "$or"
-            return {operator: [self.condition(one) for one in node.values]}
+            return {operator: [self.condition(operand) for operand in node.values]}
         if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.Not):
             return {"$nor": [self.condition(node.operand)]}
         if isinstance(node, ast.Compare):
             sides = [node.left, *node.comparators]
-            found = [
+            result = [
                 self._compare(left, operator, right)
                 for left, operator, right in zip(sides, node.ops, sides[1:], strict=False)
             ]
-            return found[0] if len(found) == 1 else {"$and": found}
+            return result[0] if len(result) == 1 else {"$and": result}
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
             pattern = _PATTERNS.get(node.func.attr)
             path = self._path(node.func.value)
@@ -98,70 +93,70 @@ class _Compiler:
                     return {path: {"$regex": pattern.format(re.escape(text))}}
         path = self._path(node)
         if path:
-            return {path: {"$nin": _EMPTY}}
+            return {path: {"$nin": _FALSY}}
         if isinstance(node, ast.Constant) and isinstance(node.value, bool):
             return {} if node.value else {"$nor": [{}]}
-        raise self._refused(node)
+        raise self._unsupported(node)
 
     def _compare(self, left: ast.expr, operator: ast.cmpop, right: ast.expr) -> Document:
         if isinstance(operator, ast.In | ast.NotIn):
-            found = self._contains(left, right)
-            return found if isinstance(operator, ast.In) else {"$nor": [found]}
+            result = self._contains(left, right)
+            return result if isinstance(operator, ast.In) else {"$nor": [result]}
         name = _COMPARE[type(operator)]
         if self._is_constant(left):
-            left, right, name = right, left, _TURNED.get(name, name)
+            left, right, name = right, left, _MIRRORED.get(name, name)
         if self._is_constant(right):
             value = self._constant(right)
             path = self._path(left)
             if path:
                 return {path: {name: value}}
-            measured = self._measured(left)
-            if measured and name == "$eq":
-                return {measured: {"$size": value}}
+            len_path = self._len_path(left)
+            if len_path and name == "$eq":
+                return {len_path: {"$size": value}}
         return self._expression(name, left, right)
 
     def _contains(self, left: ast.expr, right: ast.expr) -> Document:
-        """Return the filter of `left in right`."""
+        """Compile `left in right`."""
         if isinstance(right, ast.Name) and right.id == self._name:
             return {str(self._constant(left)): {"$exists": True}}
         path = self._path(left)
         if path:
             values = self._constant(right)
             if not isinstance(values, list | tuple):
-                raise self._refused(right)
+                raise self._unsupported(right)
             return {path: {"$in": list(values)}}
         path, value = self._path(right), self._constant(left)
         if not path:
-            raise self._refused(right)
+            raise self._unsupported(right)
         if not isinstance(value, str):
             return {path: value}
-        inside = {path: {"$not": {"$type": "array"}, "$regex": re.escape(value)}}
-        return {"$or": [{path: {"$type": "array", "$eq": value}}, inside]}
+        substring = {path: {"$not": {"$type": "array"}, "$regex": re.escape(value)}}
+        return {"$or": [{path: {"$type": "array", "$eq": value}}, substring]}
 
     def _expression(self, name: str, left: ast.expr, right: ast.expr) -> Document:
-        """Return a comparison of what is computed; only documents that have all of it match."""
+        """Compile a comparison to `$expr`. A document matches only if it has every field used."""
         paths: list[str] = []
-        both = [self._computed(side, paths) for side in (left, right)]
-        known = [{path: {"$ne": None}} for path in dict.fromkeys(paths)]
-        return {"$and": [*known, {"$expr": {name: both}}]}
+        operands = [self._computed(side, paths) for side in (left, right)]
+        present = [{path: {"$ne": None}} for path in dict.fromkeys(paths)]
+        return {"$and": [*present, {"$expr": {name: operands}}]}
 
     def _computed(self, node: ast.expr, paths: list[str]) -> Any:
         path = self._path(node)
         if path:
             paths.append(path)
             return f"${path}"
-        measured = self._measured(node)
-        if measured:
-            paths.append(measured)
-            size = {"$size": f"${measured}"}
-            return {"$cond": [{"$isArray": f"${measured}"}, size, {"$strLenCP": f"${measured}"}]}
+        len_path = self._len_path(node)
+        if len_path:
+            paths.append(len_path)
+            size = {"$size": f"${len_path}"}
+            return {"$cond": [{"$isArray": f"${len_path}"}, size, {"$strLenCP": f"${len_path}"}]}
         if isinstance(node, ast.BinOp) and type(node.op) in _ARITHMETIC:
             sides = [self._computed(side, paths) for side in (node.left, node.right)]
             return {_ARITHMETIC[type(node.op)]: sides}
         return {"$literal": self._constant(node)}
 
-    def _measured(self, node: ast.expr) -> str:
-        """Return the path of `len(path)`, "" for anything else."""
+    def _len_path(self, node: ast.expr) -> str:
+        """Return the field path in `len(path)`, or "" for any other expression."""
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and len(node.args) == 1:
             return self._path(node.args[0]) if node.func.id == "len" else ""
         return ""
@@ -202,9 +197,9 @@ class _Compiler:
         return True
 
     def _constant(self, node: ast.expr) -> Any:
-        """Return a value that is written out."""
+        """Evaluate a literal, or an `ObjectId` or `datetime` call with literal arguments."""
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
-            make = _VALUES.get(node.func.id)
+            make = _CONSTRUCTORS.get(node.func.id)
             if make is not None and not node.keywords:
                 try:
                     return make(*map(self._constant, node.args))
@@ -213,9 +208,9 @@ class _Compiler:
         try:
             return ast.literal_eval(node)
         except (TypeError, ValueError):
-            raise self._refused(node) from None
+            raise self._unsupported(node) from None
 
-    def _refused(self, node: ast.expr) -> LambdaError:
+    def _unsupported(self, node: ast.expr) -> LambdaError:
         if isinstance(node, ast.Name) and node.id != self._name:
             return LambdaError(f"{node.id} is neither the document {self._name} nor a value")
-        return LambdaError(f"MongoDB's query language has nothing for: {ast.unparse(node)}")
+        return LambdaError(f"the query language has no equivalent for: {ast.unparse(node)}")

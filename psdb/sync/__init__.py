@@ -1,6 +1,6 @@
-"""`psdb sync`: a live copy of one deployment in another, whichever servers they are.
+"""`psdb sync`: live migration between any two MongoDB-compatible deployments.
 
-Two rules make it exact without transactions on either side. Copying only inserts what is missing,
-and following never applies what an event says: it brings the present state of the documents that
-the event names. So each step can be done twice, and the last one always wins.
+Two rules make the copy exact without transactions. The initial copy only inserts missing documents.
+Change events are never replayed; instead, the current version of each changed document is fetched
+from the source. Every step is therefore idempotent, and the latest state wins.
 """

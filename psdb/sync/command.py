@@ -1,4 +1,4 @@
-"""What `psdb sync` does for each of its actions."""
+"""The actions of `psdb sync`: start, status, pause, resume, commit, verify and reverse."""
 
 from __future__ import annotations
 
@@ -32,57 +32,62 @@ from psdb.sync.showing import status
 _COMMITS: Final = (COMMIT, COMMIT_STOPPED)
 
 
-def _status(job: Job, folder: Path, options: argparse.Namespace) -> int:
-    with locked(folder) as free:
+def _status(job: Job, directory: Path, options: argparse.Namespace) -> int:
+    with locked(directory) as free:
         pass
     if options.json:
-        shown = {
+        report = {
             key: value
             for key, value in asdict(job).items()
             if key in ("behind_seconds", "left_out", "phase", "updated")
         }
-        shown["running"] = not free
-        shown["collections"] = {
-            ns: {"copied": one.copied, "done": one.done, "size": one.size, "total": one.total}
-            for ns, one in job.collections.items()
+        report["running"] = not free
+        report["collections"] = {
+            ns: {
+                "copied": progress.copied,
+                "done": progress.done,
+                "size": progress.size,
+                "total": progress.total,
+            }
+            for ns, progress in job.collections.items()
         }
-        sys.stdout.write(json.dumps(shown) + "\n")
+        sys.stdout.write(json.dumps(report) + "\n")
     else:
-        sys.stdout.write(status(job, running=not free, asked=wanted(folder)) + "\n")
+        sys.stdout.write(status(job, running=not free, asked=wanted(directory)) + "\n")
     return 0
 
 
-def _pause(_job: Job, folder: Path, _options: argparse.Namespace) -> int:
-    want(folder, PAUSE)
+def _pause(_job: Job, directory: Path, _options: argparse.Namespace) -> int:
+    want(directory, PAUSE)
     return 0
 
 
-def _resume(job: Job, folder: Path, _options: argparse.Namespace) -> int:
-    want(folder, RUN)
-    return _work(job, folder, quietly=True)
+def _resume(job: Job, directory: Path, _options: argparse.Namespace) -> int:
+    want(directory, RUN)
+    return _run_job(job, directory, quietly=True)
 
 
-def _commit(job: Job, folder: Path, options: argparse.Namespace) -> int:
+def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
     if job.phase == COMMITTED:
         return 0
-    want(folder, COMMIT_STOPPED if options.writesStopped else COMMIT)
-    return _work(job, folder, quietly=True)
+    want(directory, COMMIT_STOPPED if options.writesStopped else COMMIT)
+    return _run_job(job, directory, quietly=True)
 
 
-def _verify(job: Job, folder: Path, _options: argparse.Namespace) -> int:
-    with locked(folder) as free:
+def _verify(job: Job, directory: Path, _options: argparse.Namespace) -> int:
+    with locked(directory) as free:
         pass
     return verify(job, following=not free)
 
 
-def _reverse(job: Job, folder: Path, _options: argparse.Namespace) -> int:
-    """Follow the other way, from the moment at which the writes were switched over."""
+def _reverse(job: Job, directory: Path, _options: argparse.Namespace) -> int:
+    """Sync from the target back to the source, starting at the cutover."""
     if job.phase != COMMITTED:
-        raise SyncError("there is a way back only after a commit")
+        raise SyncError("a sync can be reversed only after it is committed")
     if job.way_back is None:
-        raise SyncError("the target gives no change stream: there is no way back by following it")
+        raise SyncError("cannot reverse: the target does not support change streams")
     if job.omit or job.mask:
-        raise SyncError("fields were left out or masked: the way back would destroy the originals")
+        raise SyncError("cannot reverse: omitted or masked fields would overwrite the originals")
     back = Job(
         job.target,
         job.source,
@@ -92,10 +97,10 @@ def _reverse(job: Job, folder: Path, _options: argparse.Namespace) -> int:
         token=job.way_back,
         collections={ns: Progress(done=True) for ns in job.collections},
     )
-    want(folder, RUN)
+    want(directory, RUN)
     with connect(back.target) as released:
         hold_writes(released, hold=False)
-    return _work(back, folder)
+    return _run_job(back, directory)
 
 
 _ACTIONS: Final[dict[str, Any]] = {
@@ -109,36 +114,36 @@ _ACTIONS: Final[dict[str, Any]] = {
 
 
 def run(options: argparse.Namespace) -> int:
-    """Do what a command line says; return the exit code."""
-    folder = Path(options.state)
+    """Run the requested action and return the exit code."""
+    directory = Path(options.state)
     try:
         if options.reverse and options.action not in (None, "reverse"):
-            raise SyncError(f"--reverse and {options.action} exclude each other")
+            raise SyncError(f"--reverse and {options.action} cannot be combined")
         if action := "reverse" if options.reverse else options.action:
-            code: int = _ACTIONS[action](Job.read(folder), folder, options)
+            code: int = _ACTIONS[action](Job.read(directory), directory, options)
             return code
-        return _work(_begun(options, folder), folder)
+        return _run_job(_load_or_create(options, directory), directory)
     except (OSError, PyMongoError, SyncError) as error:
         say(str(error))
         return 1
     except KeyboardInterrupt:
-        say("stopped; `psdb sync resume` goes on")
+        say("interrupted; continue with `psdb sync resume`")
         return 130
 
 
-def _begun(options: argparse.Namespace, folder: Path) -> Job:
-    """Return a new job, or the one that is in the folder when it is the same."""
+def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
+    """Return a new job, or the stored one if it has the same source and target."""
     if not options.source or not options.target:
-        raise SyncError("say what is copied, --from URI, and where it goes, --to URI")
+        raise SyncError("a new sync requires --from URI and --to URI")
     if options.source == options.target:
         raise SyncError("--from and --to are the same")
-    if (folder / "job.json").exists():
-        job = Job.read(folder)
+    if (directory / "job.json").exists():
+        job = Job.read(directory)
         if (job.source, job.target) != (options.source, options.target):
-            raise SyncError(f"{folder} holds another sync: give this one its own --state folder")
+            raise SyncError(f"{directory} contains another sync; use a different --state directory")
         return job
-    folder.mkdir(parents=True, exist_ok=True)
-    want(folder, RUN)
+    directory.mkdir(parents=True, exist_ok=True)
+    want(directory, RUN)
     return Job(
         options.source,
         options.target,
@@ -151,30 +156,30 @@ def _begun(options: argparse.Namespace, folder: Path) -> Job:
     )
 
 
-def _work(job: Job, folder: Path, *, quietly: bool = False) -> int:
-    """Work on a job, unless another process does."""
-    with locked(folder) as free:
+def _run_job(job: Job, directory: Path, *, quietly: bool = False) -> int:
+    """Run a job, unless another process is running it."""
+    with locked(directory) as free:
         if not free:
             if quietly:
-                return _await(folder) if wanted(folder) in _COMMITS else 0
-            raise SyncError("another process works on this sync: see `psdb sync status`")
+                return _wait_for_commit(directory) if wanted(directory) in _COMMITS else 0
+            raise SyncError("another process is running this sync: see `psdb sync status`")
         if job.phase == COMMITTED:
-            say("this sync is over: its target has everything")
+            say("this sync is already committed")
             return 0
-        runner = Runner(job, folder)
+        runner = Runner(job, directory)
         try:
             return runner.run()
         finally:
             runner.close()
 
 
-def _await(folder: Path) -> int:
-    """Wait for the process that does the work to commit."""
-    while wanted(folder) in _COMMITS:
-        if Job.read(folder).phase == COMMITTED:
+def _wait_for_commit(directory: Path) -> int:
+    """Wait until the process that runs the job has committed it."""
+    while wanted(directory) in _COMMITS:
+        if Job.read(directory).phase == COMMITTED:
             return 0
-        with locked(folder) as free:
-            if free and Job.read(folder).phase != COMMITTED:
-                raise SyncError("the process that did the work has ended: `psdb sync resume`")
+        with locked(directory) as free:
+            if free and Job.read(directory).phase != COMMITTED:
+                raise SyncError("the sync process has exited; run `psdb sync resume`")
         time.sleep(0.2)
-    raise SyncError("the writes could not be switched over; the other process says why")
+    raise SyncError("the commit failed; see the output of the sync process")

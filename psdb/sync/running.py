@@ -13,6 +13,7 @@ from typing import Any, Final
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
+from psdb.cli.messages import print_error
 from psdb.sync import definitions, probing
 from psdb.sync.comparing import compare, is_equal
 from psdb.sync.failures import is_transient
@@ -49,8 +50,7 @@ def connect(uri: str) -> Client:
 
 
 def say(text: str) -> None:
-    """Tell the user."""
-    sys.stderr.write(f"psdb sync: {text}\n")
+    print_error(text, "psdb sync")
 
 
 def hold_writes(client: Client, *, hold: bool) -> None:
@@ -211,8 +211,8 @@ class Runner:
         say(
             "the target has everything"
             + (
-                f"; writes were held back for {time.monotonic() - began:.1f} s, and the source takes "
-                "none until `psdb sync reverse`"
+                f"; writes were held back for {time.monotonic() - began:.1f} s, and the source "
+                "takes none until `psdb sync reverse`"
                 if hold
                 else ""
             )

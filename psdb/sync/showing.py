@@ -1,39 +1,39 @@
-"""What a sync tells of itself."""
+"""Progress and status output of `psdb sync`."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Sequence
 
+from psdb.cli.columns import columns
 from psdb.sync.job import COPYING, Job
 
 
 def table(rows: Sequence[tuple[str, ...]]) -> str:
-    """Return rows with their columns under each other."""
-    widths = [max(len(row[place]) for row in rows) for place in range(len(rows[0]))]
-    return "\n".join(
-        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
-        for row in rows
-    )
+    return "\n".join(columns(rows[0], rows[1:], align="<", truncate=False))
 
 
 def one_line(job: Job) -> str:
-    """Return the progress in a line."""
-    copied = sum(one.copied for one in job.collections.values())
-    total = max(copied, sum(one.total for one in job.collections.values()))
-    size = sum(one.size for one in job.collections.values())
+    """Return a one-line progress summary."""
+    copied = sum(progress.copied for progress in job.collections.values())
+    total = max(copied, sum(progress.total for progress in job.collections.values()))
+    size = sum(progress.size for progress in job.collections.values())
     text = f"{job.phase}: {copied:,} of {total:,} documents, {size / 1e6:,.1f} MB"
     return text if job.phase == COPYING else f"{text}, {job.behind_seconds:.0f} s behind"
 
 
 def status(job: Job, *, running: bool, asked: str) -> str:
-    """Return everything that a user may want to know."""
-    left = sum(max(0, one.total - one.copied) for one in job.collections.values() if not one.done)
+    """Return the report of `psdb sync status`."""
+    left = sum(
+        max(0, progress.total - progress.copied)
+        for progress in job.collections.values()
+        if not progress.done
+    )
     lines = [one_line(job), f"process: {asked if running else 'none'}"]
     if (
         job.phase == COPYING
         and job.began
-        and (done := sum(one.copied for one in job.collections.values()))
+        and (done := sum(progress.copied for progress in job.collections.values()))
     ):
         seconds = left * (job.updated - job.began) / done
         lines.append(f"left: {left:,} documents, about {seconds:,.0f} s")
@@ -42,8 +42,13 @@ def status(job: Job, *, running: bool, asked: str) -> str:
     rows = [
         ("namespace", "copied", "of", "MB"),
         *(
-            (ns, f"{one.copied:,}", f"{max(one.total, one.copied):,}", f"{one.size / 1e6:,.1f}")
-            for ns, one in sorted(job.collections.items())
+            (
+                ns,
+                f"{progress.copied:,}",
+                f"{max(progress.total, progress.copied):,}",
+                f"{progress.size / 1e6:,.1f}",
+            )
+            for ns, progress in sorted(job.collections.items())
         ),
     ]
     lines += ["", table(rows)]

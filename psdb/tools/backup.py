@@ -1,17 +1,17 @@
-"""`psdb backup` and `psdb restore`: copies of members' data, each as of one point of its log.
+"""`psdb backup` and `psdb restore`: physical, point-in-time copies of each member's data.
 
-A backup is a folder:
+A backup is a directory:
 
-| name | what |
+| Path | Content |
 |---|---|
 | `backup.json` | `{psdb: "backup", format: 1, cluster, members: [name, …]}`; written last |
-| `<member>/manifest.json` | the manifest of a checkpoint |
-| `<member>/data/…`, `<member>/sessions/…` | the files it names, exactly the bytes it names |
+| `<member>/manifest.json` | The manifest of a checkpoint |
+| `<member>/data/…`, `<member>/sessions/…` | The files and byte ranges that the manifest lists |
 
-A running server is asked over the wire and goes on serving; behind a router, all members are
-asked while writes are held back for a moment, so that the copy is of one state of the cluster.
-Without a server, the dbpath is opened as a start would. What is copied is compared with the
-digests in the manifest, at the backup and at the restore.
+A running server is copied over the wire and keeps serving. In a sharded cluster, writes are blocked
+briefly while every member pins a checkpoint, so that the backup is consistent across shards. A
+stopped server's directory first goes through normal recovery. Both backup and restore verify the
+files against the manifest's digests.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ from psdb_world.real import real_world
 FORMAT: Final = 1
 INDEX: Final = "backup.json"
 SINGLE: Final = "member"
-"""The name in a backup of a member that stands alone."""
-_PIECE_BYTES: Final = 8 * 1024 * 1024
+"""The member name in a backup of a single server."""
+_BLOCK_BYTES: Final = 8 * 1024 * 1024
 
 
 class BackupError(Exception):
-    """A backup or a restore that cannot be done; the message says why."""
+    """A backup or restore cannot be completed."""
 
 
 # -- backup ----------------------------------------------------------------------------------------
 
 
-def backup(folder: str, uri: str, dbpath: str | None) -> int:
-    """Copy a running server's data, or with `dbpath` a stopped one's; return the exit code."""
+def backup(directory: str, uri: str, dbpath: str | None) -> int:
+    """Back up the server at `uri`, or the stopped one in `dbpath`. Return the exit code."""
     from pymongo.errors import PyMongoError
 
-    target = Path(folder)
+    target = Path(directory)
     try:
         _check_empty(target)
         members = _from_files(target, Path(dbpath)) if dbpath else _from_server(target, uri)
@@ -69,7 +69,7 @@ def backup(folder: str, uri: str, dbpath: str | None) -> int:
 
 def _check_empty(target: Path) -> None:
     if target.exists() and (not target.is_dir() or any(target.iterdir())):
-        raise BackupError(f"{target} is not an empty folder")
+        raise BackupError(f"{target} is not an empty directory")
     target.mkdir(parents=True, exist_ok=True, mode=0o700)
 
 
@@ -84,82 +84,84 @@ def _write(path: Path, data: bytes) -> None:
 
 
 def _from_server(target: Path, uri: str) -> list[str]:
-    """Copy from a running member, or from all members behind a router."""
+    """Copy a running member, or every member behind a router. Return the members' names."""
     from pymongo import MongoClient
 
     with MongoClient[dict[str, Any]](uri, serverSelectionTimeoutMS=10_000, **arguments()) as client:
         admin = client.admin
         if admin.command("hello").get("msg") != "isdbgrid":
-            begun = {SINGLE: admin.command("_psdbBackupBegin")}
-            with Progress("psdb backup", _bytes_of(begun)) as progress:
-                _copy_member(admin.command, target / SINGLE, {}, begun[SINGLE], progress)
+            pinned = {SINGLE: admin.command("_psdbBackupBegin")}
+            with Progress("psdb backup", _bytes_of(pinned)) as progress:
+                _copy_member(admin.command, target / SINGLE, {}, pinned[SINGLE], progress)
             return [SINGLE]
         names = ["config"]
         for row in admin.command("listShards")["shards"]:
             if "engine" in row:
                 sys.stderr.write(
-                    f"psdb backup: shard {row['_id']} is left out: back it up with the tools of "
+                    f"psdb backup: shard {row['_id']} was skipped: back it up with the tools of "
                     f"{row['engine']['name']}\n"
                 )
             elif row["_id"] not in names:
                 names.append(row["_id"])
         admin.command("fsync", lock=True)
         try:
-            begun = {name: admin.command("_psdbBackupBegin", member=name) for name in names}
+            pinned = {name: admin.command("_psdbBackupBegin", member=name) for name in names}
         finally:
             admin.command("fsyncUnlock")
-        with Progress("psdb backup", _bytes_of(begun)) as progress:
+        with Progress("psdb backup", _bytes_of(pinned)) as progress:
             for name in names:
-                _copy_member(admin.command, target / name, {"member": name}, begun[name], progress)
+                _copy_member(admin.command, target / name, {"member": name}, pinned[name], progress)
         return names
 
 
-def _bytes_of(begun: dict[str, Any]) -> int:
-    return sum(file["bytes"] for one in begun.values() for file in one["files"])
+def _bytes_of(pinned: dict[str, Any]) -> int:
+    return sum(file["bytes"] for member in pinned.values() for file in member["files"])
 
 
 def _copy_member(
     command: Callable[..., Any],
     target: Path,
-    of: dict[str, Any],
-    begun: dict[str, Any],
+    member_field: dict[str, Any],
+    pinned: dict[str, Any],
     progress: Progress,
 ) -> None:
-    """Copy a member's manifest and files, then let them go."""
-    number = begun["backup"]
+    """Copy a member's pinned manifest and files, then release the pin."""
+    number = pinned["backup"]
     try:
-        for at, file in enumerate(begun["files"]):
-            path = target / _safe(file["path"])
+        for file_number, file in enumerate(pinned["files"]):
+            path = target / _checked_path(file["path"])
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             with path.open("wb") as out:
                 offset = 0
                 while offset < file["bytes"]:
-                    reply = command("_psdbBackupRead", number, file=at, offset=offset, **of)
+                    reply = command(
+                        "_psdbBackupRead", number, file=file_number, offset=offset, **member_field
+                    )
                     if not reply["data"]:
                         raise BackupError(f"{file['path']} ended early")
                     out.write(reply["data"])
                     offset += len(reply["data"])
                     progress.add(len(reply["data"]))
             path.chmod(0o600)
-        _write(target / "manifest.json", bytes(begun["manifest"]) + b"\n")
+        _write(target / "manifest.json", bytes(pinned["manifest"]) + b"\n")
     finally:
-        command("_psdbBackupEnd", number, **of)
+        command("_psdbBackupEnd", number, **member_field)
 
 
-def _safe(path: str) -> str:
+def _checked_path(path: str) -> str:
     if not is_data_path(path):
-        raise BackupError(f"the manifest names a path outside: {path}")
+        raise BackupError(f"the manifest contains a path outside the data directory: {path}")
     return path
 
 
 def _from_files(target: Path, dbpath: Path) -> list[str]:
-    """Copy a stopped member's dbpath, or those below the folder of `psdb up`."""
-    found = _members_below(dbpath)
-    if not found:
-        raise BackupError(f"{dbpath} is no dbpath")
-    for name, path in found.items():
+    """Copy a stopped member's directory, or all members in the directory of `psdb up`."""
+    members = _members_below(dbpath)
+    if not members:
+        raise BackupError(f"{dbpath} is not a data directory")
+    for name, path in members.items():
         asyncio.run(_copy_stopped(path, target / name))
-    return list(found)
+    return list(members)
 
 
 def _members_below(dbpath: Path) -> dict[str, Path]:
@@ -171,7 +173,7 @@ def _members_below(dbpath: Path) -> dict[str, Path]:
 
 
 async def _copy_stopped(dbpath: Path, target: Path) -> None:
-    """Open a dbpath as a start does, and copy its state."""
+    """Recover a data directory, write a checkpoint and copy it."""
     from psdb_store.engine import Engine
     from psdb_store.files import snapshot
     from psdb_store.files.manifest import read_manifest
@@ -179,7 +181,7 @@ async def _copy_stopped(dbpath: Path, target: Path) -> None:
 
     world = real_world()
     source = _absolute(dbpath)
-    # Of a replica set's member, only what it knows to be committed counts.
+    # A replica set member's backup includes only the entries that it knows are committed.
     alone = read_manifest(world.disk, source)["membership"] is None
     options = StoreOptions(background=False, alone=alone)
     engine = await Engine.open(world, source, options=options)
@@ -188,11 +190,11 @@ async def _copy_stopped(dbpath: Path, target: Path) -> None:
         pinned = await snapshot.pin(engine)
         with Progress("psdb backup", sum(file["bytes"] for file in pinned.files)) as progress:
             for file in pinned.files:
-                path = target / _safe(file["path"])
+                path = target / _checked_path(file["path"])
                 path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
                 with path.open("wb") as out:
-                    async for piece in _pieces(pinned, file):
-                        progress.add(out.write(piece))
+                    async for block in _blocks(pinned, file):
+                        progress.add(out.write(block))
                 path.chmod(0o600)
         _write(target / "manifest.json", pinned.line + b"\n")
         pinned.release()
@@ -200,12 +202,12 @@ async def _copy_stopped(dbpath: Path, target: Path) -> None:
         await engine.close()
 
 
-async def _pieces(pinned: Any, file: dict[str, Any]) -> AsyncIterator[bytes]:
+async def _blocks(pinned: Any, file: dict[str, Any]) -> AsyncIterator[bytes]:
     offset = 0
     while offset < file["bytes"]:
-        piece = await pinned.read(file, offset, _PIECE_BYTES)
-        offset += len(piece)
-        yield piece
+        block = await pinned.read(file, offset, _BLOCK_BYTES)
+        offset += len(block)
+        yield block
 
 
 async def _verify_all(target: Path, members: list[str]) -> None:
@@ -213,28 +215,30 @@ async def _verify_all(target: Path, members: list[str]) -> None:
         await _verify(target / name)
 
 
-async def _verify(folder: Path) -> dict[str, Any]:
-    """Compare a member's files with its manifest; return the manifest."""
+async def _verify(directory: Path) -> dict[str, Any]:
+    """Verify a member's files against its manifest, and return the manifest."""
     from psdb_store.files.data_file import verify
     from psdb_store.files.manifest import read_manifest
     from psdb_store.options import StoreOptions
 
     disk = real_world().disk
-    path = _absolute(folder)
+    path = _absolute(directory)
     if not disk.exists(f"{path}/manifest.json"):
         raise BackupError(f"{path}/manifest.json is missing")
     manifest = read_manifest(disk, path)
     for file in files_of(manifest):
-        await verify(disk, f"{path}/{_safe(file['path'])}", file, StoreOptions().block_bytes)
+        await verify(
+            disk, f"{path}/{_checked_path(file['path'])}", file, StoreOptions().block_bytes
+        )
     return manifest
 
 
 # -- restore ---------------------------------------------------------------------------------------
 
 
-def restore(folder: str, dbpath: str) -> int:
-    """Make a dbpath of a backup; return the exit code. The dbpath must be empty."""
-    source, target = Path(folder), Path(dbpath)
+def restore(directory: str, dbpath: str) -> int:
+    """Restore a backup into an empty data directory. Return the exit code."""
+    source, target = Path(directory), Path(dbpath)
     try:
         index = _read_index(source)
         _check_empty(target)
@@ -252,23 +256,22 @@ def _read_index(source: Path) -> dict[str, Any]:
     try:
         index = orjson.loads((source / INDEX).read_bytes())
     except (FileNotFoundError, NotADirectoryError):
-        raise BackupError(f"{source} is no finished backup: it has no {INDEX}") from None
+        raise BackupError(f"{source} is not a complete backup: it has no {INDEX}") from None
     except orjson.JSONDecodeError as error:
         raise BackupError(f"{source / INDEX} is damaged: {error}") from None
     if index.get("psdb") != "backup" or index.get("format") != FORMAT:
-        raise BackupError(f"{source / INDEX} is not of format {FORMAT}")
+        raise BackupError(f"{source / INDEX} is not a backup index of format {FORMAT}")
     for name in index["members"]:
         if "/" in name or name.startswith("."):
-            raise BackupError(f"{source / INDEX} names a path")
-    found: dict[str, Any] = index
-    return found
+            raise BackupError(f"{source / INDEX} contains an invalid member name")
+    return dict(index)
 
 
 async def _restore_member(source: Path, target: Path) -> int:
-    """Copy a member's files, make the log's beginning, and start the store once to see it whole.
+    """Copy a member's files, create an empty journal, and open the store to check it.
 
-    The membership of a replica set is left behind: who starts on the copy is a member of its own,
-    to be initiated anew.
+    The replica set configuration is not restored, so the member has to be initiated again. Returns
+    the number of documents.
     """
     from psdb_store.engine import Engine
     from psdb_store.files.manifest import NAME, entry_format_of, position_of
@@ -281,11 +284,11 @@ async def _restore_member(source: Path, target: Path) -> int:
     files = files_of(manifest)
     with Progress("psdb restore", sum(file["bytes"] for file in files)) as progress:
         for file in files:
-            path = target / _safe(file["path"])
+            path = target / _checked_path(file["path"])
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             with (source / file["path"]).open("rb") as data, path.open("wb") as out:
-                while piece := data.read(_PIECE_BYTES):
-                    progress.add(out.write(piece))
+                while block := data.read(_BLOCK_BYTES):
+                    progress.add(out.write(block))
             path.chmod(0o600)
     before = position_of(manifest)
     segment = Segment(

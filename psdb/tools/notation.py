@@ -1,9 +1,9 @@
-"""Filters and pipelines as people type them: JSON, Extended JSON, or mongosh's notation.
+"""A parser for values in JSON, Extended JSON or mongosh notation.
 
     {age: {$gt: 30}, born: ISODate("1990-01-01"), name: /^a/i}
 
-Names need no quotes, strings may have single ones, a comma may follow the last part. Nothing is
-executed: what is neither a value nor one of the constructors below is refused with its place.
+Unquoted field names, single-quoted strings and trailing commas are allowed. Nothing is executed:
+anything but a literal or a known constructor is rejected with its position.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1""")
 _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z]*)")
 _ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _ESCAPED: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "0": "\0", "v": "\v"}
-_WORDS: Final = {
+_KEYWORDS: Final = {
     "true": True,
     "false": False,
     "null": None,
@@ -47,31 +47,26 @@ _EXTENDED: Final = json_util.JSONOptions(
 
 
 class NotationError(ValueError):
-    """A text that is no value; the message says what is wrong, and where."""
+    """A syntax error. The message includes the position."""
 
 
 def parse(text: str) -> Any:
-    """Return the value that a text stands for.
-
-    Raises:
-        NotationError: It stands for none.
-
-    """
-    reader = _Reader(text)
-    value = reader.value(0)
-    reader.skip()
-    if reader.at < len(text):
-        reader.fail("more follows behind the end")
+    """Parse one value. Raises NotationError if the text is invalid."""
+    parser = _Parser(text)
+    value = parser.value(0)
+    parser.skip()
+    if parser.position < len(text):
+        parser.fail("unexpected text after the value")
     return value
 
 
 def _date(text: str | int | None = None) -> datetime:
     if text is None:
-        raise ValueError("a date needs its text")
+        raise ValueError("a date requires an argument")
     if isinstance(text, int):
         return datetime.fromtimestamp(text / 1000, UTC)
-    found = datetime.fromisoformat(text)
-    return found if found.tzinfo is not None else found.replace(tzinfo=UTC)
+    date = datetime.fromisoformat(text)
+    return date if date.tzinfo is not None else date.replace(tzinfo=UTC)
 
 
 _CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {
@@ -96,68 +91,67 @@ _CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {
 }
 
 
-class _Reader:
-    """Goes through one text."""
+class _Parser:
+    """A recursive descent parser. `position` is the offset of the next character."""
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self.at = 0
+        self.position = 0
 
-    def fail(self, what: str) -> NoReturn:
-        """Refuse the text at this place."""
-        line = self._text.count("\n", 0, self.at) + 1
-        column = self.at - (self._text.rfind("\n", 0, self.at) + 1) + 1
+    def fail(self, message: str) -> NoReturn:
+        """Raise NotationError at the current position."""
+        line = self._text.count("\n", 0, self.position) + 1
+        column = self.position - (self._text.rfind("\n", 0, self.position) + 1) + 1
         place = f"line {line}, column {column}" if line > 1 else f"column {column}"
-        raise NotationError(f"{what} ({place})")
+        raise NotationError(f"{message} ({place})")
 
     def skip(self) -> None:
-        """Pass over space and comments."""
-        found = _SPACE.match(self._text, self.at)
-        self.at = found.end() if found else self.at
+        """Skip whitespace and comments."""
+        match = _SPACE.match(self._text, self.position)
+        self.position = match.end() if match else self.position
 
     def value(self, depth: int) -> Any:
-        """Read one value."""
         self.skip()
         if depth > DEPTH_MAX:
             self.fail(f"more than {DEPTH_MAX} levels")
-        sign = self._text[self.at : self.at + 1]
-        if sign == "{":
+        char = self._text[self.position : self.position + 1]
+        if char == "{":
             return self._object(depth)
-        if sign == "[":
-            return [value for _, value in self._parts("]", lambda: (None, self.value(depth + 1)))]
-        if sign and sign in "\"'":
+        if char == "[":
+            return [value for _, value in self._items("]", lambda: (None, self.value(depth + 1)))]
+        if char and char in "\"'":
             return self._string()
-        if sign == "/":
+        if char == "/":
             return self._regex()
-        number = _NUMBER.match(self._text, self.at)
+        number = _NUMBER.match(self._text, self.position)
         if number is not None:
-            self.at = number.end()
+            self.position = number.end()
             return self._number(number[0])
         return self._word(depth)
 
-    def _parts(self, end: str, part: Callable[[], tuple[Any, Any]]) -> list[tuple[Any, Any]]:
-        """Read what stands between brackets, parted by commas."""
-        found: list[tuple[Any, Any]] = []
-        self.at += 1
+    def _items(self, end: str, parse_item: Callable[[], tuple[Any, Any]]) -> list[tuple[Any, Any]]:
+        """Parse comma-separated items from the opening bracket through `end`."""
+        items: list[tuple[Any, Any]] = []
+        self.position += 1
         while True:
             self.skip()
-            if self._text.startswith(end, self.at):
-                self.at += 1
-                return found
-            if found and not self._comma:
+            if self._text.startswith(end, self.position):
+                self.position += 1
+                return items
+            if items and not self._comma:
                 self.fail(f"expected , or {end}")
-            found.append(part())
+            items.append(parse_item())
             self.skip()
-            self._comma = self._text.startswith(",", self.at)
-            self.at += self._comma
+            self._comma = self._text.startswith(",", self.position)
+            self.position += self._comma
 
     _comma = False
 
     def _object(self, depth: int) -> Any:
-        parts = self._parts("}", lambda: self._field(depth))
+        parts = self._items("}", lambda: self._field(depth))
         document = dict(parts)
         if len(document) < len(parts):
-            self.fail("a name stands there twice")
+            self.fail("duplicate field name")
         if next(iter(document), "").startswith("$"):
             try:
                 return json_util.object_hook(document, _EXTENDED)
@@ -166,41 +160,41 @@ class _Reader:
         return document
 
     def _field(self, depth: int) -> tuple[str, Any]:
-        name = _NAME.match(self._text, self.at)
+        name = _NAME.match(self._text, self.position)
         if name is not None:
-            self.at = name.end()
+            self.position = name.end()
             text = name[0]
-        elif self._text[self.at : self.at + 1] in ('"', "'"):
+        elif self._text[self.position : self.position + 1] in ('"', "'"):
             text = self._string()
         else:
-            number = re.compile(r"\d+").match(self._text, self.at)
+            number = re.compile(r"\d+").match(self._text, self.position)
             if number is None:
                 self.fail("expected the name of a field")
-            self.at, text = number.end(), number[0]
+            self.position, text = number.end(), number[0]
         self.skip()
-        if not self._text.startswith(":", self.at):
-            self.fail(f"expected : behind {text}")
-        self.at += 1
+        if not self._text.startswith(":", self.position):
+            self.fail(f"expected : after {text}")
+        self.position += 1
         return text, self.value(depth + 1)
 
     def _string(self) -> str:
-        found = _STRING.match(self._text, self.at)
-        if found is None:
-            self.fail("a string that does not end")
-        self.at = found.end()
-        if found[0][0] == '"':
+        match = _STRING.match(self._text, self.position)
+        if match is None:
+            self.fail("unterminated string")
+        self.position = match.end()
+        if match[0][0] == '"':
             try:
-                return str(json.loads(found[0]))
+                return str(json.loads(match[0]))
             except ValueError:
-                pass  # JavaScript knows more escapes than JSON
-        return _ESCAPE.sub(_escaped, found[0][1:-1])
+                pass  # JavaScript has more escape sequences than JSON
+        return _ESCAPE.sub(_escaped, match[0][1:-1])
 
     def _regex(self) -> Regex[str]:
-        found = _REGEX.match(self._text, self.at)
-        if found is None:
-            self.fail("a regular expression that does not end")
-        self.at = found.end()
-        return Regex(found[1], found[2])
+        match = _REGEX.match(self._text, self.position)
+        if match is None:
+            self.fail("unterminated regular expression")
+        self.position = match.end()
+        return Regex(match[1], match[2])
 
     @staticmethod
     def _number(text: str) -> int | float:
@@ -209,30 +203,30 @@ class _Reader:
         return float(text)
 
     def _word(self, depth: int) -> Any:
-        word = _NAME.match(self._text, self.at)
+        word = _NAME.match(self._text, self.position)
         if word is not None and word[0] == "new":
-            self.at = word.end()
+            self.position = word.end()
             self.skip()
-            word = _NAME.match(self._text, self.at)
+            word = _NAME.match(self._text, self.position)
         if word is None:
             self.fail("expected a value")
-        if word[0] in _WORDS:
-            self.at = word.end()
-            return _WORDS[word[0]]
-        make = _CONSTRUCTORS.get(word[0])
-        if make is None:
-            self.fail(f"{word[0]} is no value; text needs quotes")
-        self.at = word.end()
+        if word[0] in _KEYWORDS:
+            self.position = word.end()
+            return _KEYWORDS[word[0]]
+        constructor = _CONSTRUCTORS.get(word[0])
+        if constructor is None:
+            self.fail(f"{word[0]} is not a value; strings must be quoted")
+        self.position = word.end()
         self.skip()
-        if not self._text.startswith("(", self.at):
-            self.fail(f"expected ( behind {word[0]}")
-        arguments = [one for _, one in self._parts(")", lambda: (None, self.value(depth + 1)))]
+        if not self._text.startswith("(", self.position):
+            self.fail(f"expected ( after {word[0]}")
+        arguments = [value for _, value in self._items(")", lambda: (None, self.value(depth + 1)))]
         try:
-            return make(*arguments)
+            return constructor(*arguments)
         except (BSONError, OverflowError, TypeError, ValueError) as error:
             self.fail(f"{word[0]}: {error}")
 
 
-def _escaped(found: re.Match[str]) -> str:
-    what = found[1]
-    return chr(int(what[1:], 16)) if len(what) == 5 else _ESCAPED.get(what, what)
+def _escaped(match: re.Match[str]) -> str:
+    escape = match[1]
+    return chr(int(escape[1:], 16)) if len(escape) == 5 else _ESCAPED.get(escape, escape)

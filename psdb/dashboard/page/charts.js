@@ -1,4 +1,4 @@
-// Charts: lines over the last minutes, and bars. The drawing stretches, the words beside it do not.
+// Time series and bar charts. The graphics scale with the page, but their labels do not.
 
 import {h, short, svg} from "./dom.js";
 
@@ -6,10 +6,10 @@ const SPAN = 300;
 
 function niceTop(value) {
   const power = 10 ** Math.floor(Math.log10(Math.max(value, 1e-9)));
-  return [1, 2, 5, 10].map((one) => one * power).find((one) => one >= value) || 1;
+  return [1, 2, 5, 10].map((item) => item * power).find((item) => item >= value) || 1;
 }
 
-/** A chart of values over time; `draw(points)` shows the newest. */
+/** A time series chart. `draw(points)` displays the latest points. */
 export class TimeChart {
   constructor(title, unit, series, least) {
     this.series = series;
@@ -21,7 +21,7 @@ export class TimeChart {
     this.top = h("span", {class: "top"});
     this.when = h("span", {class: "when"}, "now");
     this.values = series.map(() => h("b"));
-    const legend = series.map((one, at) => h("span", {class: `key s${at}`}, one.name, this.values[at]));
+    const legend = series.map((item, at) => h("span", {class: `key s${at}`}, item.name, this.values[at]));
     const plot = h("div", {
       class: "plot",
       onpointermove: (event) => this.look(event),
@@ -41,8 +41,8 @@ export class TimeChart {
 
   draw(points) {
     this.points = points;
-    const lines = this.series.map((one) => points.map(one.value));
-    const highest = Math.max(this.least, ...lines.flat().filter((one) => one !== null));
+    const lines = this.series.map((item) => points.map(item.value));
+    const highest = Math.max(this.least, ...lines.flat().filter((item) => item !== null));
     const top = niceTop(highest);
     const start = SPAN - points.length;
     const shapes = [25, 50, 75].map((y) => svg("line", {class: "grid", x1: 0, x2: SPAN, y1: y, y2: y}));
@@ -68,14 +68,14 @@ export class TimeChart {
   label() {
     const back = this.at || 0;
     const point = this.points[this.points.length - 1 - back];
-    this.series.forEach((one, at) => {
-      this.values[at].textContent = point ? short(one.value(point)) : "–";
+    this.series.forEach((item, at) => {
+      this.values[at].textContent = point ? short(item.value(point)) : "–";
     });
     this.when.textContent = back ? `${back} s ago` : "now";
   }
 }
 
-/** Bars with their labels: lying where each is a name, standing where they follow one another. */
+/** Renders labeled bars: horizontal for categories, vertical for ordered values. */
 export function bars(rows, order) {
   const top = Math.max(...rows.map((row) => Math.abs(row.value || 0)), 1e-9);
   const part = (row) => `${(100 * Math.abs(row.value || 0)) / top}%`;

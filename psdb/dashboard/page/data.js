@@ -1,9 +1,9 @@
-// Data: collections on one side; documents, a chart or the plan of what was asked on the other.
+// The data view: a list of collections, and the documents, chart or plan of a query.
 
 import {bars} from "./charts.js";
-import {ask, h, short} from "./dom.js";
-import {drawn, plans} from "./plans.js";
-import {shown, table, tree} from "./values.js";
+import {callApi, h, short} from "./dom.js";
+import {renderPlan, plans} from "./plans.js";
+import {renderDocument, table, tree} from "./values.js";
 
 const PAGE = 25;
 const TABS = {documents: "Documents", chart: "Chart", plan: "Plan"};
@@ -32,21 +32,21 @@ export class DataView {
   }
 
   async drawList(place) {
-    let found;
+    let databases;
     try {
-      found = (await ask("databases")).databases;
+      databases = (await callApi("databases")).databases;
     } catch (error) {
       this.fail(error);
       return;
     }
     const system = new Set(["admin", "config", "local"]);
-    found.sort((a, b) => system.has(a.name) - system.has(b.name));
-    this.list.replaceChildren(...found.map((one) => h("details", {open: !system.has(one.name) || place.startsWith(`${one.name}/`)},
-      h("summary", {}, one.name), one.collections.map((name) => h("a", {
-        href: link(one.name, name), "aria-current": place === `${one.name}/${name}` && "page",
+    databases.sort((a, b) => system.has(a.name) - system.has(b.name));
+    this.list.replaceChildren(...databases.map((item) => h("details", {open: !system.has(item.name) || place.startsWith(`${item.name}/`)},
+      h("summary", {}, item.name), item.collections.map((name) => h("a", {
+        href: link(item.name, name), "aria-current": place === `${item.name}/${name}` && "page",
       }, name)))));
-    if (!found.some((one) => !system.has(one.name))) {
-      this.list.prepend(h("p", {class: "empty"}, "No data yet. ", h("code", {}, "psdb import --headerline --type csv -c NAME FILE"), " brings some."));
+    if (!databases.some((item) => !system.has(item.name))) {
+      this.list.prepend(h("p", {class: "empty"}, "No data yet. Import some with ", h("code", {}, "psdb import --headerline --type csv -c NAME FILE"), "."));
     }
   }
 }
@@ -73,7 +73,7 @@ class CollectionView {
     this.node = h("div", {}, h("h1", {}, `${db}.`, h("wbr"), name), this.tabs, this.form, this.picker, this.result);
   }
 
-  asked() {
+  query() {
     const values = Object.fromEntries(new FormData(this.form));
     const text = values.query.trim();
     const kind = text.startsWith("[") ? "pipeline" : "filter";
@@ -82,9 +82,9 @@ class CollectionView {
 
   show(tab) {
     this.tab = tab;
-    for (const one of this.tabs.children) {
-      if (one.dataset.tab === tab) one.setAttribute("aria-current", "page");
-      else one.removeAttribute("aria-current");
+    for (const item of this.tabs.children) {
+      if (item.dataset.tab === tab) item.setAttribute("aria-current", "page");
+      else item.removeAttribute("aria-current");
     }
     this.picker.hidden = tab !== "chart";
     this.form.classList.toggle("short", tab === "chart");
@@ -110,58 +110,58 @@ class CollectionView {
   }
 
   async documents(signal) {
-    const found = await ask("documents", {...this.asked(), skip: this.skip}, signal);
-    if (!found.documents.length) return [h("p", {class: "empty"}, this.skip ? "No more documents." : "No documents.")];
-    const last = found.skip + found.documents.length;
+    const reply = await callApi("documents", {...this.query(), skip: this.skip}, signal);
+    if (!reply.documents.length) return [h("p", {class: "empty"}, this.skip ? "No more documents." : "No documents.")];
+    const last = reply.skip + reply.documents.length;
     const step = (by) => () => { this.skip = Math.max(0, this.skip + by); this.run(); };
     const pager = h("p", {class: "pager"},
-      h("button", {disabled: !found.skip, onclick: step(-PAGE)}, "Back"),
-      h("span", {}, `${found.skip + 1} to ${last}${found.count === undefined ? "" : ` of ${found.count}`}`),
-      h("button", {disabled: !found.more, onclick: step(found.documents.length)}, "Next"));
-    const rows = found.documents.map((text) => JSON.parse(text));
-    return [pager, table(rows) || h("div", {}, rows.map(shown))];
+      h("button", {disabled: !reply.skip, onclick: step(-PAGE)}, "Previous"),
+      h("span", {}, `${reply.skip + 1} to ${last}${reply.count === undefined ? "" : ` of ${reply.count}`}`),
+      h("button", {disabled: !reply.more, onclick: step(reply.documents.length)}, "Next"));
+    const rows = reply.documents.map((text) => JSON.parse(text));
+    return [pager, table(rows) || h("div", {}, rows.map(renderDocument))];
   }
 
   async plan(signal) {
-    const found = await ask("explain", this.asked(), signal);
-    const plan = JSON.parse(found.plan);
-    return [...plans(plan).map(drawn), h("details", {}, h("summary", {}, "All that explain tells"), tree(plan))];
+    const reply = await callApi("explain", this.query(), signal);
+    const plan = JSON.parse(reply.plan);
+    return [...plans(plan).map(renderPlan), h("details", {}, h("summary", {}, "Full explain output"), tree(plan))];
   }
 
   async chart(signal) {
     if (!this.fields) {
-      this.fields = (await ask("fields", this.where, signal)).fields;
+      this.fields = (await callApi("fields", this.where, signal)).fields;
       this.choose(best(this.fields));
     }
-    const field = this.fields.find((one) => one.name === this.picked.field.value);
-    if (!field) return [h("p", {class: "empty"}, "No field here that a chart could be made of.")];
+    const field = this.fields.find((item) => item.name === this.picked.field.value);
+    if (!field) return [h("p", {class: "empty"}, "This collection has no fields that can be charted.")];
     const [measure, of] = this.picked.measure.value.split(" ");
-    const asked = this.asked();
-    if (asked.pipeline) throw new Error("A chart takes a filter, not a pipeline.");
-    const found = await ask("chart", {...asked, ...field, field: field.name, measure, of}, signal);
-    if (!found.bars.length) return [h("p", {class: "empty"}, "Nothing to draw.")];
-    return [bars(found.bars, found.order), found.more && h("p", {class: "empty"}, `The ${found.bars.length} highest are shown.`)].filter(Boolean);
+    const query = this.query();
+    if (query.pipeline) throw new Error("A chart requires a filter, not a pipeline.");
+    const reply = await callApi("chart", {...query, ...field, field: field.name, measure, of}, signal);
+    if (!reply.bars.length) return [h("p", {class: "empty"}, "No matching data.")];
+    return [bars(reply.bars, reply.order), reply.more && h("p", {class: "empty"}, `Showing the top ${reply.bars.length}.`)].filter(Boolean);
   }
 
   choose(name) {
     const again = () => this.run();
     const option = (value, text) => h("option", {value, selected: value === name}, text);
-    const numbers = this.fields.filter((one) => one.kind === "number" && one.name !== "_id");
+    const numbers = this.fields.filter((item) => item.kind === "number" && item.name !== "_id");
     this.picked = {
       measure: h("select", {onchange: again}, option("count", "Number of documents"),
-        numbers.map((one) => [option(`sum ${one.name}`, `Sum of ${one.name}`), option(`avg ${one.name}`, `Mean of ${one.name}`)])),
-      field: h("select", {onchange: again}, this.fields.map((one) => option(one.name, one.name))),
+        numbers.map((item) => [option(`sum ${item.name}`, `Sum of ${item.name}`), option(`avg ${item.name}`, `Mean of ${item.name}`)])),
+      field: h("select", {onchange: again}, this.fields.map((item) => option(item.name, item.name))),
     };
     this.picker.replaceChildren(h("label", {}, this.picked.measure), h("label", {}, h("span", {}, "by"), this.picked.field));
   }
 }
 
-/** Chooses the field whose chart tells most: few values that come often, else numbers or dates. */
+/** Picks the most informative field: a few repeated values, otherwise dates, then numbers. */
 function best(fields) {
-  const score = (one) => {
-    if (one.name === "_id" || one.distinct < 2) return 0;
-    if (one.kind === "text") return one.distinct <= 24 && one.distinct < one.seen ? 4 : 1;
-    return one.kind === "number" ? 2 : 3;
+  const score = (item) => {
+    if (item.name === "_id" || item.distinct < 2) return 0;
+    if (item.kind === "text") return item.distinct <= 24 && item.distinct < item.seen ? 4 : 1;
+    return item.kind === "number" ? 2 : 3;
   };
   return [...fields].sort((a, b) => score(b) - score(a))[0]?.name;
 }

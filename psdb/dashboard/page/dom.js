@@ -1,4 +1,4 @@
-// Elements and requests. Text of users only ever becomes text nodes and attributes, never markup.
+// DOM and API helpers. User data only ever becomes text nodes and attribute values, never markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -9,34 +9,34 @@ function fill(node, attributes, children) {
     else if (name === "style") Object.assign(node.style, value);
     else node.setAttribute(name, value === true ? "" : value);
   }
-  node.append(...children.flat(3).filter((one) => one !== null && one !== undefined && one !== false));
+  node.append(...children.flat(3).filter((item) => item !== null && item !== undefined && item !== false));
   return node;
 }
 
-/** Makes an HTML element: `h("p", {class: "x"}, "text", child)`. */
+/** Creates an HTML element: `h("p", {class: "x"}, "text", child)`. */
 export function h(name, attributes, ...children) {
   return fill(document.createElement(name), attributes, children);
 }
 
-/** Makes an SVG element. */
+/** Creates an SVG element. */
 export function svg(name, attributes, ...children) {
   return fill(document.createElementNS(SVG, name), attributes, children);
 }
 
-export class LoginNeeded extends Error {}
+export class LoginRequired extends Error {}
 
-/** Asks the server; an answer that is an error is thrown with its text. */
-export async function ask(call, body = {}, signal = undefined) {
+/** Calls the JSON API. An error response is thrown with its message. */
+export async function callApi(call, body = {}, signal = undefined) {
   const response = await fetch(`/api/${call}`, {
     method: "POST", headers: {"Content-Type": "application/json"}, body: JSON.stringify(body), signal,
   });
   const reply = await response.json();
-  if (response.status === 401) throw new LoginNeeded(reply.error);
+  if (response.status === 401) throw new LoginRequired(reply.error);
   if (!response.ok) throw new Error(reply.error);
   return reply;
 }
 
-/** Shows a number in few characters: 12.3k. */
+/** Formats a number compactly, such as 12.3k. */
 export function short(number) {
   if (number === null || number === undefined) return "–";
   const size = Math.abs(number);

@@ -1,8 +1,8 @@
-// The page: its views, the news that comes every second, and the login.
+// Entry point of the page: routing, polling of the cluster state, and the login form.
 
 import {ClusterView} from "./cluster.js";
 import {DataView} from "./data.js";
-import {ask, h, LoginNeeded} from "./dom.js";
+import {callApi, h, LoginRequired} from "./dom.js";
 
 const main = document.getElementById("main");
 const health = document.getElementById("health");
@@ -16,26 +16,26 @@ let loggedIn = () => {};
 
 function route() {
   const [view, ...parts] = location.hash.replace(/^#\//, "").split("/");
-  for (const one of document.querySelectorAll("[data-view]")) {
-    if (one.dataset.view === (view || "cluster")) one.setAttribute("aria-current", "page");
-    else one.removeAttribute("aria-current");
+  for (const item of document.querySelectorAll("[data-view]")) {
+    if (item.dataset.view === (view || "cluster")) item.setAttribute("aria-current", "page");
+    else item.removeAttribute("aria-current");
   }
   if (view === "data") {
     main.replaceChildren(data.node);
     data.open(parts);
   } else {
     main.replaceChildren(cluster.node);
-    if (cluster.news) cluster.update({...cluster.news, points: []});
+    if (cluster.state) cluster.update({...cluster.state, points: []});
   }
 }
 
 function failed(error) {
-  if (error instanceof LoginNeeded && !document.getElementById("login")) showLogin();
+  if (error instanceof LoginRequired && !document.getElementById("login")) showLogin();
 }
 
 function showLogin() {
   logout.hidden = true;
-  say("", "");
+  setHealth("", "");
   const message = h("p", {class: "error", role: "alert"});
   const input = (label, name, type, value) => h("label", {}, h("span", {}, label),
     h("input", {name, type, value, required: true, autocomplete: type === "password" ? "current-password" : "username"}));
@@ -43,7 +43,7 @@ function showLogin() {
     event.preventDefault();
     message.textContent = "";
     try {
-      await ask("login", Object.fromEntries(new FormData(form)));
+      await callApi("login", Object.fromEntries(new FormData(form)));
       cluster = new ClusterView();
       data = new DataView(failed);
       route();
@@ -51,24 +51,24 @@ function showLogin() {
     } catch (error) {
       message.textContent = error.message;
     }
-  }}, h("h1", {}, "Log in"), input("Name", "user", "text", ""), input("Password", "password", "password", ""),
-  input("Database of the user", "source", "text", "admin"), message, h("button", {class: "main"}, "Log in"));
+  }}, h("h1", {}, "Log in"), input("User name", "user", "text", ""), input("Password", "password", "password", ""),
+  input("Authentication database", "source", "text", "admin"), message, h("button", {class: "main"}, "Log in"));
   main.replaceChildren(form);
   form.elements.user.focus();
 }
 
-function say(kind, text) {
+function setHealth(kind, text) {
   health.className = kind;
   health.textContent = text;
 }
 
-function judge(news) {
-  const members = [...news.routers, ...news.sets.flatMap((set) => set.members)].filter((one) => !one.inside);
-  const bad = members.filter((one) => ["DOWN", "SILENT"].includes(one.role));
-  const headless = news.sets.filter((set) => set.role !== "" && !set.members.some((one) => one.role === "PRIMARY"));
-  if (headless.length) say("bad", `${headless.map((set) => set.name).join(", ")}: no primary`);
-  else if (bad.length) say("warn", `${bad.length} of ${members.length} servers down`);
-  else say("good", members.length === 1 ? "1 server, well" : `${members.length} servers, all well`);
+function updateHealth(state) {
+  const members = [...state.routers, ...state.sets.flatMap((set) => set.members)].filter((item) => !item.inside);
+  const bad = members.filter((item) => ["DOWN", "SILENT"].includes(item.role));
+  const withoutPrimary = state.sets.filter((set) => set.role !== "" && !set.members.some((item) => item.role === "PRIMARY"));
+  if (withoutPrimary.length) setHealth("bad", `${withoutPrimary.map((set) => set.name).join(", ")}: no primary`);
+  else if (bad.length) setHealth("warn", `${bad.length} of ${members.length} servers down`);
+  else setHealth("good", members.length === 1 ? "1 server, healthy" : `${members.length} servers, all healthy`);
 }
 
 function showWarning(servers) {
@@ -79,23 +79,23 @@ function showWarning(servers) {
   if (warning.textContent !== text) warning.textContent = text;
 }
 
-async function listen() {
+async function poll() {
   let after = 0;
   for (;;) {
     try {
-      const news = await ask("news", {after});
-      after = news.tick;
-      logout.hidden = !news.user;
-      cluster.update(news);
-      if (news.sets) judge(news);
-      showWarning(news.unprotected || []);
+      const state = await callApi("news", {after});
+      after = state.tick;
+      logout.hidden = !state.user;
+      cluster.update(state);
+      if (state.sets) updateHealth(state);
+      showWarning(state.unprotected || []);
     } catch (error) {
-      if (error instanceof LoginNeeded) {
+      if (error instanceof LoginRequired) {
         failed(error);
         await new Promise((done) => { loggedIn = done; });
         after = 0;
       } else {
-        say("bad", "The dashboard has ended");
+        setHealth("bad", "Cannot reach the dashboard server");
         await pause(1000);
       }
     }
@@ -103,9 +103,9 @@ async function listen() {
 }
 
 logout.addEventListener("click", async () => {
-  await ask("logout");
+  await callApi("logout");
   location.reload();
 });
 window.addEventListener("hashchange", route);
 route();
-listen();
+poll();

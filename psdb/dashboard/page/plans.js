@@ -1,10 +1,10 @@
-// Plans as people read them: what a query did, step by step, the first step lowest.
+// Rendering of query plans as trees of stages, with the first stage to run at the bottom.
 
 import {h} from "./dom.js";
 
-const TELLING = ["indexName", "keyPattern", "direction", "filter", "sortPattern", "limitAmount", "skipAmount"];
+const DETAIL_FIELDS = ["indexName", "keyPattern", "direction", "filter", "sortPattern", "limitAmount", "skipAmount"];
 
-/** Finds the plans in a reply of `explain`, one a shard, each with what it looked at. */
+/** Extracts each shard's winning plan and execution statistics from an `explain` reply. */
 export function plans(reply, shard = "") {
   if (reply === null || typeof reply !== "object") return [];
   const planner = reply.queryPlanner;
@@ -14,31 +14,30 @@ export function plans(reply, shard = "") {
   }
   if (planner?.winningPlan?.shards) {
     const stats = reply.executionStats?.executionStages?.shards || [];
-    return planner.winningPlan.shards.map((one) => ({
-      shard: one.shardName, plan: one.winningPlan.queryPlan || one.winningPlan,
-      stats: stats.find((row) => row.shardName === one.shardName) || reply.executionStats,
+    return planner.winningPlan.shards.map((item) => ({
+      shard: item.shardName, plan: item.winningPlan.queryPlan || item.winningPlan,
+      stats: stats.find((row) => row.shardName === item.shardName) || reply.executionStats,
     }));
   }
-  if (Array.isArray(reply)) return reply.flatMap((one) => plans(one, shard));
-  if (reply.shards) return Object.entries(reply.shards).flatMap(([name, one]) => plans(one, name));
-  return Object.values(reply).flatMap((one) => plans(one, shard));
+  if (Array.isArray(reply)) return reply.flatMap((item) => plans(item, shard));
+  if (reply.shards) return Object.entries(reply.shards).flatMap(([name, item]) => plans(item, name));
+  return Object.values(reply).flatMap((item) => plans(item, shard));
 }
 
 function steps(plan) {
   const inner = plan.inputStages || (plan.inputStage ? [plan.inputStage] : []);
-  const about = TELLING.filter((name) => plan[name] !== undefined && plan[name] !== "forward")
+  const about = DETAIL_FIELDS.filter((name) => plan[name] !== undefined && plan[name] !== "forward")
     .map((name) => `${name}: ${typeof plan[name] === "string" ? plan[name] : JSON.stringify(plan[name])}`);
   return h("li", {}, h("b", {class: plan.stage === "COLLSCAN" ? "plan scan" : "plan"}, plan.stage),
     h("small", {}, about.join("  ")), inner.length > 0 && h("ul", {}, inner.map(steps)));
 }
 
-/** Draws one plan. */
-export function drawn({shard, plan, stats}) {
-  const figures = stats && [
-    [stats.nReturned, "returned"], [stats.totalDocsExamined, "documents looked at"],
-    [stats.totalKeysExamined, "index keys looked at"], [stats.executionTimeMillis, "ms"],
+export function renderPlan({shard, plan, stats}) {
+  const metrics = stats && [
+    [stats.nReturned, "returned"], [stats.totalDocsExamined, "documents examined"],
+    [stats.totalKeysExamined, "index keys examined"], [stats.executionTimeMillis, "ms"],
   ].filter(([count]) => count !== undefined);
   return h("section", {class: "card steps"}, shard && h("h2", {}, shard),
-    h("p", {class: "legend"}, (figures || []).map(([count, what]) => h("span", {}, h("b", {}, String(count)), ` ${what}`))),
+    h("p", {class: "legend"}, (metrics || []).map(([count, label]) => h("span", {}, h("b", {}, String(count)), ` ${label}`))),
     h("ul", {}, steps(plan)));
 }

@@ -1,4 +1,4 @@
-// Documents as people read them. What comes is canonical Extended JSON, so every type is known.
+// Rendering of documents. The input is canonical Extended JSON, which preserves every BSON type.
 
 import {h} from "./dom.js";
 
@@ -14,7 +14,7 @@ function date(inner) {
   return Number.isNaN(time.getTime()) ? JSON.stringify(inner) : time.toISOString().replace("T", " ").replace(".000Z", "Z");
 }
 
-/** Returns class and text of a value that is shown in one piece, else null. */
+/** Returns the CSS class and text of a scalar, or null for a nonempty array or document. */
 function plain(value) {
   if (value === null) return ["nothing", "null"];
   if (typeof value === "string") return ["text", value];
@@ -39,14 +39,14 @@ function plain(value) {
 }
 
 function uuid(base64) {
-  const hex = Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, "0")).join("");
+  const hex = Array.from(atob(base64), (item) => item.charCodeAt(0).toString(16).padStart(2, "0")).join("");
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
 }
 
 function row(name, value, open) {
-  const found = plain(value);
+  const scalar = plain(value);
   const label = h("span", {class: "field"}, name);
-  if (found) return h("div", {class: "row"}, label, h("span", {class: `v ${found[0]}`}, found[1]));
+  if (scalar) return h("div", {class: "row"}, label, h("span", {class: `v ${scalar[0]}`}, scalar[1]));
   const list = Array.isArray(value);
   const size = list ? `[ ${value.length} ]` : `{ ${Object.keys(value).length} }`;
   const inner = h("div", {class: "inner"});
@@ -60,24 +60,24 @@ function row(name, value, open) {
 }
 
 function fields(value, open) {
-  return Object.entries(value).map(([name, one]) => row(name, one, open && !Array.isArray(one)));
+  return Object.entries(value).map(([name, item]) => row(name, item, open && !Array.isArray(item)));
 }
 
-/** Shows a document, its inner ones open where it is small. */
-export function shown(document) {
+/** Renders a document. Subdocuments start expanded if it has few fields. */
+export function renderDocument(document) {
   return h("article", {class: "document"}, fields(document, Object.keys(document).length <= OPEN_FIELDS));
 }
 
-/** Shows any JSON as a tree: plans. */
+/** Renders any JSON value as a tree. */
 export function tree(value) {
   return h("article", {class: "document"}, fields(value, true));
 }
 
-/** Shows documents without inner ones as a table; returns null where one has some, or too many fields. */
+/** Renders flat documents as a table. Returns null if any is nested or there are too many fields. */
 export function table(documents) {
-  const names = [...new Set(documents.flatMap((one) => Object.keys(one)))];
+  const names = [...new Set(documents.flatMap((item) => Object.keys(item)))];
   if (names.length > COLUMNS_MAX || documents.length < 2) return null;
-  const rows = documents.map((one) => names.map((name) => (name in one ? plain(one[name]) : ["nothing", ""])));
+  const rows = documents.map((item) => names.map((name) => (name in item ? plain(item[name]) : ["nothing", ""])));
   if (rows.some((row) => row.includes(null))) return null;
   return h("div", {class: "card scroll documents"}, h("table", {},
     h("thead", {}, h("tr", {}, names.map((name) => h("th", {scope: "col"}, name)))),

@@ -30,8 +30,8 @@ def test_a_person_sees_a_bar(clock: list[float]) -> None:
         progress.reach(1_000_000)
         clock[0] += 0.1  # too soon for another one
         progress.add(5)
-        bar = "█" * 8 + "░" * 22
-        assert out.getvalue() == f"\r\x1b[K{bar}  25%  1.0 MB of 4.0 MB, 30 s left"
+        bar = "█" * 7 + "▌" + " " * 22
+        assert out.getvalue() == f"\r\x1b[K|{bar}| 25%  1.00MB of 4.00MB, 00:30 left"
     assert out.getvalue().endswith("\r\x1b[K")
 
 

@@ -18,8 +18,8 @@ class Terminal(io.StringIO):
 
 def watch(monkeypatch):
     monkeypatch.setattr(sys, "stderr", Terminal())
-    monkeypatch.setattr(progress, "_QUIET_SECONDS", 0)
-    monkeypatch.setattr(progress, "DRAWN_SECONDS", 0)
+    monkeypatch.setattr(progress, "_DELAY_SECONDS", 0)
+    monkeypatch.setattr(progress, "REDRAW_SECONDS", 0)
     return sys.stderr
 
 
@@ -38,7 +38,7 @@ def test_one_bar_for_all_collections(tmp_path, monkeypatch):
         await (await Engine.open(world, str(tmp_path), options=options)).close()
 
     asyncio.run(main())
-    assert f"{'█' * 15}{'░' * 15}  50%" in terminal.getvalue()
+    assert f"|{'█' * 15}{' ' * 15}| 50%" in terminal.getvalue()
     assert terminal.getvalue().endswith("\r\x1b[K")
 
 

@@ -11,7 +11,7 @@ import pytest
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 
-from psdb.shell.lambdas import LambdaError, compiled
+from psdb.shell.lambdas import LambdaError, compile_filter
 from support.servers import Server
 
 CARS: list[dict[str, Any]] = [
@@ -59,29 +59,33 @@ def test_a_lambda_chooses_what_python_would(server: Server) -> None:
             chooses = eval(text)
             able = [car for car in CARS if car["tags"] or "[0]" not in text]
             wanted = [car["_id"] for car in able if chooses(car)]
-            rows = client.shell.cars.find(compiled(text)).sort("_id")
+            rows = client.shell.cars.find(compile_filter(text)).sort("_id")
             assert [row["_id"] for row in rows] == wanted, text
 
 
 def test_values_in_lambdas() -> None:
-    assert compiled("lambda d: d.at >= datetime(2026, 1, 2)") == {
+    assert compile_filter("lambda d: d.at >= datetime(2026, 1, 2)") == {
         "at": {"$gte": datetime(2026, 1, 2, tzinfo=UTC)}
     }
     key = "65f0c0ffee0123456789abcd"
-    assert compiled(f"lambda d: d._id == ObjectId('{key}')") == {"_id": {"$eq": ObjectId(key)}}
+    assert compile_filter(f"lambda d: d._id == ObjectId('{key}')") == {
+        "_id": {"$eq": ObjectId(key)}
+    }
 
 
 @pytest.mark.parametrize(("text", "why"), [
-    ("lambda d: open('/etc/passwd')", "nothing for: open('/etc/passwd')"),
+    ("lambda d: open('/etc/passwd')", "no equivalent for: open('/etc/passwd')"),
     ("lambda d: d['a'] > x", "x is neither the document d nor a value"),
-    ("lambda d: d['a'] > __import__('os').getpid()", "nothing for"),
-    ("lambda d: [x for x in d['a']]", "nothing for"), ("lambda: 1", "expected a lambda of one"),
+    ("lambda d: d['a'] > __import__('os').getpid()", "no equivalent for"),
+    ("lambda d: [x for x in d['a']]", "no equivalent for"),
+    ("lambda: 1", "expected a lambda of one"),
     ("lambda d: d['a'] >", "invalid syntax"), ("lambda d: datetime(1, 99, 1) == d.a", "month"),
-    ("lambda d: d['$where'] == 1", "nothing for"), ("lambda d: " + "not " * 5000 + "d", "nested"),
+    ("lambda d: d['$where'] == 1", "no equivalent for"),
+    ("lambda d: " + "not " * 5000 + "d", "nested"),
 ])  # fmt: skip
 def test_what_has_no_counterpart_is_refused(text: str, why: str) -> None:
     with pytest.raises(LambdaError) as told:
-        compiled(text)
+        compile_filter(text)
     assert why in str(told.value)
 
 
@@ -111,7 +115,7 @@ def test_every_word(server: Server) -> None:
     )
     assert (done.returncode, done.stderr) == (0, "")
     lines = done.stdout.splitlines()
-    assert lines[:2] == ["made words.cars", "inserted 1"]
+    assert lines[:2] == ["created words.cars", "inserted 1"]
     assert lines[3:6] == [
         '{"_id": 1, "name": "Fiat", "price": 10}',
         '{"_id": 1, "name": "Fiat", "price": 12}',
@@ -129,4 +133,4 @@ def test_mistakes_are_told_and_the_shell_goes_on(server: Server) -> None:
     told = done.stderr.splitlines()
     assert len(told) == 5
     assert "choose a collection first" in told[0]
-    assert "nonsense is no word" in told[1]
+    assert "unknown command nonsense" in told[1]

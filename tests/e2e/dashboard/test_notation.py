@@ -42,12 +42,12 @@ def test_values(text: str, value: object) -> None:
 
 @pytest.mark.parametrize(("text", "why"), [
     ("", "expected a value (column 1)"), ("{a: 1", "expected , or }"),
-    ("{a 1}", "expected : behind a"), ("[1,,2]", "expected a value"),
-    ("{a: b}", "b is no value; text needs quotes (column 5)"), ("{} {}", "more follows"),
-    ("{a: 1, a: 2}", "a name stands there twice"), ("{a: 'x}", "a string that does not end"),
-    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("Date()", "a date needs its text"),
+    ("{a 1}", "expected : after a"), ("[1,,2]", "expected a value"),
+    ("{a: b}", "b is not a value; strings must be quoted (column 5)"), ("{} {}", "unexpected text"),
+    ("{a: 1, a: 2}", "duplicate field name"), ("{a: 'x}", "unterminated string"),
+    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("Date()", "a date requires an argument"),
     ("[" * 200, "more than 100 levels"), ("{\n a: ?}", "(line 2, column 5)"),
-    ("db.dropDatabase()", "db is no value"), ("ObjectId.constructor", "expected ( behind"),
+    ("db.dropDatabase()", "db is not a value"), ("ObjectId.constructor", "expected ( after"),
 ])  # fmt: skip
 def test_mistakes_name_their_place(text: str, why: str) -> None:
     with pytest.raises(NotationError) as told:

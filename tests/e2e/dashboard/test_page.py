@@ -61,7 +61,7 @@ def test_what_happens_shows_within_two_seconds(
         home = client.config.chunks.find_one({"min.n": 0})["shard"]
         other = {"shard0": "shard1", "shard1": "shard0"}[home]
         browser.does("await page.goto(value)", dashboard.url)
-        browser.waits_for("#health:has-text('8 servers, all well')")
+        browser.waits_for("#health:has-text('8 servers, all healthy')")
         chunk = f".strip i[title^='{other}: 0']"
         browser.does("await page.locator('.strip i').first().waitFor()")
         client.admin.command("moveChunk", "shop.orders", find={"n": 1}, to=other)
@@ -125,7 +125,7 @@ def test_browsing(browser: Browser, dashboard: Dashboard, data: str) -> None:
     _runs(browser, "[{$group: {_id: '$city', sum: {$sum: '$n'}}}]")
     browser.waits_for("th:has-text('sum')")
     _runs(browser, "{n: oops}")
-    browser.waits_for(".error:has-text('oops is no value')")
+    browser.waits_for(".error:has-text('oops is not a value')")
     _runs(browser, "{n: 5}")
     browser.does("await page.click('text=Plan')")
     browser.waits_for("text=COLLSCAN")

@@ -6,15 +6,18 @@ import json
 import os
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from pymongo import MongoClient
 
+from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
 from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.sessions import IDLE_SECONDS, LIFETIME_SECONDS, LoginRequiredError, Sessions
 from support.servers import Server
+from support.waiting import wait_until
 
 ANN = {"user": "ann", "password": "secret"}
 
@@ -132,3 +135,12 @@ def test_a_session_ends_with_its_credentials(
     timed.sessions.close_invalid()
     with pytest.raises(LoginRequiredError):
         timed.sessions.find(token)
+
+
+def test_a_member_with_two_names_is_shown_once(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "data", "--replset", "rs0") as cluster:
+        alias = cluster.addresses("rs0")[0].replace("127.0.0.1", "localhost")
+        with Dashboard(alias) as dashboard:
+            wait_until(lambda: dashboard.ask("news", after=3)["tick"] > 3, "several polls")
+            (replica_set,) = dashboard.ask("news")["sets"]
+    assert [member["address"] for member in replica_set["members"]] == [alias]

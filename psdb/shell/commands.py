@@ -1,4 +1,8 @@
-"""The words of the shell: a table, each a function of the session and what was typed behind it."""
+"""The shell's commands.
+
+Each takes the session and the rest of the input line, and yields output lines. Its docstring is the
+text that `help` prints.
+"""
 
 from __future__ import annotations
 
@@ -15,68 +19,65 @@ from pymongo.collection import Collection
 from pymongo.errors import CollectionInvalid
 
 from psdb.cli.columns import columns
-from psdb.shell.lambdas import compiled
+from psdb.shell.lambdas import compile_filter
 from psdb.tools import status
 from psdb.tools.notation import NotationError, parse
 from psdb_base.values import Document
 
-SHOWN_MAX: Final = 20
+RESULTS_MAX: Final = 20
 
 
-class WordError(ValueError):
-    """What was typed cannot be done; the message says why."""
+class UsageError(ValueError):
+    """A shell command was used incorrectly."""
 
 
 @dataclass
 class Session:
-    """Where a user is.
+    """The state of a shell.
 
     Attributes:
-        client: The cluster.
-        addresses: Its servers, for `workers`.
-        db: The name of the database.
-        collection: The name of the collection, "" before one is used.
-        sure: Asks the user a question.
-
+        addresses: The seed list, used by `workers`.
+        collection: The current collection's name, or "" if none is selected.
+        confirm: Asks a yes-or-no question. In a script, the answer is always yes.
     """
 
     client: MongoClient[Document]
     addresses: list[str]
     db: str = "test"
     collection: str = ""
-    sure: Callable[[str], bool] = field(default=lambda _question: True)
+    confirm: Callable[[str], bool] = field(default=lambda _question: True)
 
     @property
     def documents(self) -> Collection[Document]:
-        """The collection in use."""
+        """The current collection."""
         if not self.collection:
-            raise WordError("choose a collection first: use NAME")
+            raise UsageError("choose a collection first: use NAME")
         return self.client[self.db][self.collection]
 
 
-Word = Callable[[Session, str], Iterator[str]]
+Command = Callable[[Session, str], Iterator[str]]
 
 
-def _named(session: Session, text: str) -> None:
+def _select(session: Session, text: str) -> None:
     if not text or " " in text:
-        raise WordError("one name is needed: COLLECTION, or DATABASE.COLLECTION")
+        raise UsageError("expected one name: COLLECTION, or DATABASE.COLLECTION")
     db, dot, collection = text.partition(".")
     session.db, session.collection = (db, collection) if dot else (session.db, text)
 
 
 def create(session: Session, text: str) -> Iterator[str]:
-    """Make a collection and use it."""
-    _named(session, text)
+    """Create a collection and switch to it."""
+    _select(session, text)
     try:
         session.client[session.db].create_collection(session.collection)
     except CollectionInvalid:
-        raise WordError(f"{session.db}.{session.collection} is there already") from None
-    yield f"made {session.db}.{session.collection}"
+        raise UsageError(f"{session.db}.{session.collection} already exists") from None
+    yield f"created {session.db}.{session.collection}"
 
 
 def use(session: Session, text: str) -> Iterator[str]:
-    """Use a collection; an empty one comes to be with its first document."""
-    _named(session, text)
+    """Switch to a collection. A new one is created by its first insert."""
+    _select(session, text)
     yield f"using {session.db}.{session.collection}"
 
 
@@ -96,73 +97,75 @@ def list_(session: Session, _text: str) -> Iterator[str]:
 
 
 def insert(session: Session, text: str) -> Iterator[str]:
-    """Insert a document, or a list of them."""
+    """Insert a document or an array of documents."""
     value = _value(text)
     rows = value if isinstance(value, list) else [value]
     if not rows or not all(isinstance(row, dict) for row in rows):
-        raise WordError('a document is needed: insert {name: "lamp", price: 12}')
-    for one in session.documents.insert_many(rows).inserted_ids:
-        yield f"inserted {_shown(one)}"
+        raise UsageError('expected a document: insert {name: "lamp", price: 12}')
+    for key in session.documents.insert_many(rows).inserted_ids:
+        yield f"inserted {_format(key)}"
 
 
 def read(session: Session, text: str) -> Iterator[str]:
-    """Show the document of an `_id`."""
-    _key, found = _by_id(session, text)
-    yield _shown(found)
+    """Show the document with the given _id."""
+    _key, document = _by_id(session, text)
+    yield _format(document)
 
 
 def query(session: Session, text: str) -> Iterator[str]:
-    """Show the documents that a lambda, or a filter, chooses; all without one."""
-    chosen = compiled(text) if text.startswith("lambda") else _value(text) if text else {}
-    if not isinstance(chosen, dict):
-        raise WordError('a lambda or a filter is needed: query lambda d: d["price"] < 20')
-    rows = session.documents.find(chosen)
-    yield from map(_shown, islice(rows, SHOWN_MAX))
+    """Show the documents that match a filter or lambda (default: all)."""
+    query_filter = (
+        compile_filter(text) if text.startswith("lambda") else _value(text) if text else {}
+    )
+    if not isinstance(query_filter, dict):
+        raise UsageError('expected a lambda or a filter: query lambda d: d["price"] < 20')
+    rows = session.documents.find(query_filter)
+    yield from map(_format, islice(rows, RESULTS_MAX))
     if next(rows, None) is not None:
-        yield f"… {session.documents.count_documents(chosen) - SHOWN_MAX} more"
+        yield f"… {session.documents.count_documents(query_filter) - RESULTS_MAX} more"
 
 
 def update(session: Session, text: str) -> Iterator[str]:
-    """Change fields of the document of an `_id`."""
+    """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
     changes = _value(brace + rest) if brace else None
     if not isinstance(changes, dict) or not changes:
-        raise WordError("an _id and fields are needed: update 5 {price: 10}")
-    known, _document = _by_id(session, key.strip())
+        raise UsageError("expected an _id and fields: update 5 {price: 10}")
+    document_id, _document = _by_id(session, key.strip())
     changed = changes if next(iter(changes)).startswith("$") else {"$set": changes}
-    session.documents.update_one({"_id": known}, changed)
-    yield _shown(session.documents.find_one({"_id": known}))
+    session.documents.update_one({"_id": document_id}, changed)
+    yield _format(session.documents.find_one({"_id": document_id}))
 
 
 def delete_doc(session: Session, text: str) -> Iterator[str]:
-    """Delete the document of an `_id`."""
+    """Delete the document with the given _id."""
     key, _document = _by_id(session, text)
     session.documents.delete_one({"_id": key})
-    yield f"deleted {_shown(key)}"
+    yield f"deleted {_format(key)}"
 
 
 def clear(session: Session, _text: str) -> Iterator[str]:
-    """Delete all documents of the collection in use."""
+    """Delete all documents in the current collection."""
     count = session.documents.estimated_document_count()
-    if session.sure(f"delete all {count} documents of {session.documents.full_name}?"):
+    if session.confirm(f"delete all {count} documents of {session.documents.full_name}?"):
         yield f"deleted {session.documents.delete_many({}).deleted_count}"
 
 
 def workers(session: Session, _text: str) -> Iterator[str]:
-    """Show the servers: roles, lag, and how many chunks each shard has."""
-    found = status.collect_from_first(session.addresses)
-    yield status.render(found) if found is not None else "no server answers"
+    """Show the servers with their roles, replication lag and chunk counts."""
+    report = status.collect_from_first(session.addresses)
+    yield status.render(report) if report is not None else "no server responded"
 
 
 def help_(_session: Session, _text: str) -> Iterator[str]:
-    """Show this."""
-    width = max(map(len, WORDS))
-    for name, word in WORDS.items():
-        yield f"{name:<{width}}  {(word.__doc__ or '').strip()}"
+    """Show this help."""
+    width = max(map(len, COMMANDS))
+    for name, command in COMMANDS.items():
+        yield f"{name:<{width}}  {(command.__doc__ or '').strip()}"
     yield 'A lambda is compiled to a filter, never executed: query lambda d: d["price"] < 20'
 
 
-WORDS: Final[dict[str, Word]] = {
+COMMANDS: Final[dict[str, Command]] = {
     "create": create,
     "use": use,
     "list": list_,
@@ -181,13 +184,13 @@ def _value(text: str) -> Any:
     try:
         return parse(text)
     except NotationError as error:
-        raise WordError(str(error)) from None
+        raise UsageError(str(error)) from None
 
 
 def _by_id(session: Session, text: str) -> tuple[Any, Document]:
-    """Return the `_id` that a text stands for, as a value or as bare text, and its document."""
+    """Find a document by `_id`, trying the text as a value, an ObjectId and a plain string."""
     if not text:
-        raise WordError("an _id is needed")
+        raise UsageError("expected an _id")
     keys: list[Any] = []
     for read_as in (parse, ObjectId, str):
         try:
@@ -195,12 +198,12 @@ def _by_id(session: Session, text: str) -> tuple[Any, Document]:
         except (InvalidId, NotationError):
             continue
     for key in keys:
-        found = session.documents.find_one({"_id": key})
-        if found is not None:
-            return key, found
-    raise WordError(f"{session.documents.full_name} has no document with the _id {text}")
+        document = session.documents.find_one({"_id": key})
+        if document is not None:
+            return key, document
+    raise UsageError(f"{session.documents.full_name} has no document with the _id {text}")
 
 
-def _shown(value: Any) -> str:
+def _format(value: Any) -> str:
     text = json_util.dumps(value, json_options=json_util.RELAXED_JSON_OPTIONS, ensure_ascii=False)
-    return "".join(one if one.isprintable() else f"\\u{ord(one):04x}" for one in text)
+    return "".join(char if char.isprintable() else f"\\u{ord(char):04x}" for char in text)
