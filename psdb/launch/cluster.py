@@ -39,13 +39,14 @@ class LocalCluster:
         member_options = {**options, "security": security}
         self.config = ConfigServer(world, member_options, f"{dbpath}/config")
         self.shards = {
-            name: Member(world, MEMBER_COMMANDS, member_options, f"{dbpath}/{name}")
+            name: Member(
+                world, MEMBER_COMMANDS, member_options, f"{dbpath}/{name}", clock=self.config.clock
+            )
             for name in (f"shard{number}" for number in range(shards))
         }
         self.shard = self.shards[SHARD_NAME]
         for member in self.members:
             member.connect = self._connect
-            member.clock = self.config.clock
         self.router = self.make_router(world, options)
 
     @property
@@ -77,7 +78,7 @@ class LocalCluster:
     async def start(self) -> None:
         """Start the members, register the shards, and start the router."""
         await self.config.start()
-        self.config.given_config_host = CONFIG_IN_PROCESS
+        self.config.identity.given_config_host = CONFIG_IN_PROCESS
         for name, member in self.shards.items():
             await member.start()
             command: Document = {"_configsvrAddShard": 1, "host": host_of(name), "name": name}

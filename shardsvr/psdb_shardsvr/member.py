@@ -1,19 +1,18 @@
-"""The replica-set member: a node with a storage engine.
+"""`Member`: a shard server or standalone, which builds its components and wires them together.
 
-Every command that writes answers only when the log's end, as it stood when the command was
-executed, is committed: success, no-op, error and the answer to a retry alike, so that no
-answer rests on what may be undone.
+No component depends on `Member`. Only command handlers see it, as `Request[Member].node`. Its other
+methods are the hooks of `Node` and of replication, which delegate to the components.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from psdb_base.limits import PROFILING_MODES, SESSION_IDLE_MINUTES
+from psdb_base.limits import PROFILING_MODES
 from psdb_base.session_id import SessionId
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
@@ -40,9 +39,9 @@ from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.fast_path import commands as express
 from psdb_shardsvr.fast_path.base import MetadataEpoch
 from psdb_shardsvr.maintenance import profiler, status, ttl
-from psdb_shardsvr.maintenance.awake import Awake
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
+from psdb_shardsvr.maintenance.reaper import Reaper
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.middleware.admissions import Admissions
@@ -83,30 +82,20 @@ from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_shardsvr.pipelines.output import OutputStages
-T = TypeVar("T")
 
 
 class Member(Node):
-    """A member that serves reads and writes from its own engine.
+    """A server with its own storage engine, standalone or in a replica set.
+
+    Args:
+        clock: A cluster clock shared with other servers in the same process.
 
     Attributes:
-        engine: The storage engine of this member's dbpath.
-        change_feed: The log as its change streams read it.
-        store_options: Settings of the engine; change them before `start`.
-        validators: Compiled validators of collections.
-        replica_set: The replication side, None on a standalone.
-        fsync_lock: Holds writes back while `fsync` has locked the member.
-        profiler: What of which database is profiled.
-        backups: Backups under way.
-        settings: What the whole cluster is set to.
-        given_config_host: Where the config server is when that is not stored.
-        connect: Makes the way to another server of the cluster by its `host`.
-        sharding: What it knows as a shard.
-        transactions: Those of the sessions that it serves.
-        history: Keeps old versions while somebody reads them.
-        accounts: Users and roles that it keeps.
-        locks: Of collections and databases that a change of the catalog works on.
-        ttl_reset: Set when the pause of the TTL monitor is another one.
+        catalog: Catalog changes, and access to the server's own collections.
+        collections: Access to collections on behalf of client operations.
+        replica_set: None on a standalone.
+        replication: The role of `replica_set`, or that of a standalone.
+        commits: The two-phase commits that this shard coordinates.
 
     """
 
@@ -139,7 +128,7 @@ class Member(Node):
         self.settings = Settings(self.storage, self.catalog)
         self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
         self.backups = Backups()
-        self._awake = Awake(world.clock, SESSION_IDLE_MINUTES * 60)
+        self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
         self.replica_set: ReplicaSet | None = None
         name = options.get("replication", {}).get("replSetName")
         if name:
@@ -148,6 +137,14 @@ class Member(Node):
             )
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
         self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
+        self._wire_sharding()
+        self._wire_transactions()
+        self._wire_maintenance()
+        self._wire_statements()
+        self._wire_middleware()
+
+    def _wire_sharding(self) -> None:
+        world = self.world
         log = world.log.bind(component="SHARDING")
         self.sharding = ShardingState(
             self.storage, Records(self.storage, self.catalog), self.identity, self.peers, log
@@ -173,7 +170,9 @@ class Member(Node):
             world,
         )
         self.range_deleter = RangeDeleter(self.migrations, self.replication, self.operations)
-        self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
+
+    def _wire_transactions(self) -> None:
+        world = self.world
         self.session_checkout = SessionCheckout()
         self.era = MetadataEpoch()
         self.history = History(self.storage, self.parameters, world.clock)
@@ -195,6 +194,17 @@ class Member(Node):
             self.write_admission,
             self.session_checkout,
         )
+
+    def _wire_maintenance(self) -> None:
+        world = self.world
+        self._reaper = Reaper(
+            world.clock,
+            self.storage,
+            self.catalog,
+            self.write_admission,
+            self.history,
+            self.backups,
+        )
         self.ttl = TtlMonitor(world, self.parameters, self.storage, self.write_admission)
         self._profile_writer = ProfileWriter(
             world,
@@ -205,8 +215,6 @@ class Member(Node):
             self.write_admission,
             self.tasks,
         )
-        self._wire_statements()
-        self._wire_middleware()
 
     def _wire_statements(self) -> None:
         storage, collections, contexts = self.storage, self.collections, self.contexts
@@ -248,7 +256,7 @@ class Member(Node):
 
     def _wire_middleware(self) -> None:
         storage, replica_set, role = self.storage, self.replica_set, self.replication
-        self._admissions = admissions = Admissions(
+        admissions = Admissions(
             storage, replica_set, self.clock, self.profiler, self.versions, self.settings
         )
         snapshots = SnapshotReads(storage, self.history, role, self.identity)
@@ -293,14 +301,6 @@ class Member(Node):
     def connect(self, connect: Callable[[str], Peer]) -> None:
         self.peers.connect = connect
 
-    @property
-    def given_config_host(self) -> str | None:
-        return self.identity.given_config_host
-
-    @given_config_host.setter
-    def given_config_host(self, host: str) -> None:
-        self.identity.given_config_host = host
-
     def check_database(self, name: str) -> None:
         """Take the name of a database that is there: earlier versions made some without a name."""
         if name not in self.storage.engine.catalog.by_name:
@@ -330,9 +330,6 @@ class Member(Node):
         self.storage.options = msgspec.structs.replace(
             self.storage.options, history_ms=self.history.milliseconds if given else 0
         )
-        # A single-process cluster replaces the clock after construction.
-        self.migrations.clock = self.peers._clock = self.preparer._clock = self.clock  # noqa: SLF001
-        self._admissions._clock = self.clock  # noqa: SLF001
         await self.storage.open(self.world, self.clock)
         spill.sweep(self.world, self.storage.dbpath)
         if self.replica_set is not None:
@@ -408,20 +405,9 @@ class Member(Node):
         )
 
     async def reap(self) -> None:
-        """Forget retryable writes of sessions that wrote nothing for thirty minutes."""
+        """Release what has expired."""
         await super().reap()
-        self.storage.engine.versions.collect(self.world.clock.now_ms())
-        self.history.tidy()
-        for collection in self.storage.engine.catalog.all():
-            if collection.excerpts is not None:
-                await collection.excerpts.tidy(collection.count)
-        self.backups.expire(self.world.clock.monotonic())
-        horizon_ms = self._awake.horizon_ms()
-        if horizon_ms is None or not self.write_admission.may_start():
-            return
-        idle = self.storage.engine.sessions.idle_since(horizon_ms)
-        if idle:
-            await self.catalog.change(self.storage.engine.forget_sessions(idle))
+        await self._reaper.reap()
 
     def end_transaction(self, lsid: SessionId) -> None:
         """End a session's open transaction."""

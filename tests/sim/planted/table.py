@@ -575,7 +575,7 @@ FAULTS: tuple[Fault, ...] = (
         (
             (
                 "psdb_shardsvr.replication.replicated_writes",
-                "    if limit is None:\n        await member.engine.committed(index)\n",
+                "    if limit is None:\n        await replica_set.storage.engine.committed(index)\n",
                 "    if limit is None:\n",
             ),
         ),

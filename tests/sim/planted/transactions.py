@@ -68,7 +68,7 @@ FAULTS: tuple[Fault, ...] = (
     _by_both(
         "a vote does not wait until it is committed",
         "sim.test_interleavings:test_a_vote_waits_until_it_cannot_be_undone",
-        "psdb_shardsvr.middleware",
+        "psdb_shardsvr.middleware.stacks",
         'command.name != "abortTransaction"',
         'command.name not in ("abortTransaction", "_shardsvrPrepareTransaction")',
     ),
@@ -76,7 +76,7 @@ FAULTS: tuple[Fault, ...] = (
         "a primary that has written nothing is believed",
         "sim.test_interleavings:"
         "test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing",
-        "psdb_shardsvr.writes.replicated",
+        "psdb_shardsvr.replication.replicated_writes",
         "await replica_set.waiters.linearize()",
         "pass",
     ),
@@ -154,6 +154,6 @@ FAULTS: tuple[Fault, ...] = (
     _by_seeds(
         "a new primary forgets whom it has asked to prepare",
         TWO_PHASES,
-        "    service.resume((TWO_PHASE_COMMIT,))\n",
+        "        service.resume((TWO_PHASE_COMMIT,), self)\n",
     ),
 )

@@ -1,0 +1,46 @@
+"""Periodic cleanup of old versions, caches, abandoned backups and idle session records."""
+
+from __future__ import annotations
+
+from psdb_base.limits import SESSION_IDLE_MINUTES
+from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.maintenance.awake import Awake
+from psdb_shardsvr.maintenance.backups import Backups
+from psdb_shardsvr.transactions.snapshot_reads import History
+from psdb_world.ports import Clock
+
+
+class Reaper:
+    def __init__(
+        self,
+        clock: Clock,
+        storage: Storage,
+        catalog: LocalCatalog,
+        admission: WriteAdmission,
+        history: History,
+        backups: Backups,
+    ) -> None:
+        self._clock = clock
+        self._storage = storage
+        self._catalog = catalog
+        self._admission = admission
+        self._history = history
+        self._backups = backups
+        self._awake = Awake(clock, SESSION_IDLE_MINUTES * 60)
+
+    async def reap(self) -> None:
+        """Run one pass. A session's record is removed after 30 minutes without a write."""
+        self._storage.engine.versions.collect(self._clock.now_ms())
+        self._history.tidy()
+        for collection in self._storage.engine.catalog.all():
+            if collection.excerpts is not None:
+                await collection.excerpts.tidy(collection.count)
+        self._backups.expire(self._clock.monotonic())
+        horizon_ms = self._awake.horizon_ms()
+        if horizon_ms is None or not self._admission.may_start():
+            return
+        idle = self._storage.engine.sessions.idle_since(horizon_ms)
+        if idle:
+            await self._catalog.change(self._storage.engine.forget_sessions(idle))
