@@ -145,6 +145,7 @@ def test_stages_about_a_collection(cluster: Cluster, stage: Doc) -> None:
         cluster.aggregate("v", [stage])
     assert caught.value.code == (166 if "$collStats" in stage else 40602)
     source, about = cluster.collection("one", ""), cluster.collection("told", "")
+    cluster.fill(source, [{"_id": 1}])
     cluster.fill(about, [{"_id": n} for n in range(3)])
     cluster.index(about, {"k": 1})
     found = cluster.aggregate(
