@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from psdb.cli import tls_options
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
+from psdb.cli.passwords import without_passwords
 from psdb.cli.server_options import DEFAULT_PORTS, add_servers
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
@@ -110,7 +111,7 @@ def as_document(options: argparse.Namespace, argv: list[str]) -> Document:
     addresses = "*" if options.bind_ip_all else options.bind_ip
     compressors = options.networkMessageCompressors
     document: Document = {
-        "argv": ["psdb", *tls_options.without_passwords(argv)],
+        "argv": ["psdb", *without_passwords(argv)],
         "net": {
             "bindIp": addresses,
             "port": options.port,

@@ -21,8 +21,8 @@ def main(argv: list[str] | None = None) -> int:
         sys.stderr.write("psdb runs on Linux and macOS; Windows is not supported yet\n")
         return EXIT_BAD_OPTIONS
     from psdb.cli.options import parse
+    from psdb.cli.passwords import hide_passwords
     from psdb.cli.server_options import DEFAULT_PORTS
-    from psdb.cli.tls_options import hide_passwords
     from psdb.tools.connecting import set_client_options
 
     arguments = sys.argv[1:] if argv is None else argv

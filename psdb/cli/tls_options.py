@@ -1,16 +1,14 @@
-"""TLS and credential flags of servers and tools, and redaction of passwords in command lines."""
+"""TLS and credential flags of servers and tools."""
 
 from __future__ import annotations
 
 import argparse
-import re
 from typing import Any, Final
-from urllib.parse import unquote
 
+from psdb.cli.passwords import KEY_PASSWORDS, REDACTED
 from psdb_base.values import Document
 from psdb_world.tls import MEMBERSHIP, MODES, PROTOCOLS, TlsOptions
 
-REDACTED: Final = "<password>"
 _VALUE_FLAGS: Final = {
     "tlsCertificateKeyFile": ("certificateKeyFile", "server certificate and private key (PEM)"),
     "tlsCertificateKeyFilePassword": (
@@ -48,12 +46,6 @@ _SWITCHES: Final = {
         "skip host name validation when connecting to other servers (insecure)",
     ),
 }
-PASSWORDS: Final = ("tlsCertificateKeyFilePassword", "tlsClusterPassword")
-_PASSWORD_FLAGS: Final = frozenset({"-p", "--password", *(f"--{flag}" for flag in PASSWORDS)})
-_USER_INFO: Final = re.compile(r"((?:^|://)[^/:]*:)(?!//).*@", re.DOTALL)
-"""`user:password@`. The tools also accept it without a scheme and with an unescaped `@`."""
-_URI_OPTION: Final = re.compile(r"(?<=[?&;])([^?&;=]+)=[^&]*")
-_SECRET_OPTION: Final = re.compile(r"password|authMechanismProperties", re.IGNORECASE)
 CONFIG_FLAGS: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _VALUE_FLAGS.items()}
 CONFIG_SWITCHES: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _SWITCHES.items()}
 
@@ -159,39 +151,8 @@ def as_document(options: argparse.Namespace) -> Document:
     for flag, (path, _) in (*_VALUE_FLAGS.items(), *_SWITCHES.items()):
         value = getattr(options, flag)
         if value:
-            document[path] = REDACTED if flag in PASSWORDS else value
+            document[path] = REDACTED if flag in KEY_PASSWORDS else value
     return document
-
-
-def without_passwords(argv: list[str]) -> list[str]:
-    """Return a command line with every password redacted."""
-    return [
-        REDACTED if previous in _PASSWORD_FLAGS else _redact(argument)
-        for previous, argument in zip(["", *argv], argv, strict=False)
-    ]
-
-
-def _redact(argument: str) -> str:
-    name, equals, _ = argument.partition("=")
-    if equals and name in _PASSWORD_FLAGS:
-        return f"{name}={REDACTED}"
-    if argument.startswith("-p") and argument != "-p":
-        return f"-p{REDACTED}"
-    # Options come first: an `@` in their values would be taken for the end of the user info.
-    return _USER_INFO.sub(rf"\1{REDACTED}@", _URI_OPTION.sub(_redact_option, argument))
-
-
-def _redact_option(option: re.Match[str]) -> str:
-    return f"{option[1]}={REDACTED}" if _SECRET_OPTION.search(unquote(option[1])) else option[0]
-
-
-def hide_passwords(argv: list[str]) -> None:
-    """Rewrite the process title if it contains a password, which `ps` would show to every user."""
-    redacted = without_passwords(argv)
-    if redacted != argv:
-        from setproctitle import setproctitle
-
-        setproctitle(" ".join(["psdb", *redacted]))
 
 
 # -- tools -----------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ import sys
 from psdb.cli.config_file import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
 from psdb.cli.messages import print_error
-from psdb.cli.tls_options import hide_passwords
+from psdb.cli.passwords import hide_passwords
 from psdb.container.command_lines import as_psdb, dbpath_of
 from psdb.container.entrypoint import main
 from psdb.container.user import become

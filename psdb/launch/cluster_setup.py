@@ -30,7 +30,7 @@ AS_CLIENT: Final = as_client(_HELLO)
 _CONNECT_SECONDS: Final = 5.0
 
 
-class NotFormedError(Exception):
+class BootstrapTimeoutError(Exception):
     """A bootstrap step timed out."""
 
 
@@ -63,7 +63,7 @@ class SetupSteps:
                             return result
                     await asyncio.sleep(self._poll_seconds)
         except TimeoutError:
-            raise NotFormedError(f"timed out waiting for {goal}: {reason}") from None
+            raise BootstrapTimeoutError(f"timed out waiting for {goal}: {reason}") from None
 
     async def wait_for_server(self, host: str) -> Document:
         """Return the server's `hello` response."""

@@ -235,7 +235,7 @@ class ForkLoop:
             return
         from setproctitle import setproctitle
 
-        from psdb.cli.tls_options import without_passwords
+        from psdb.cli.passwords import without_passwords
 
         setproctitle(" ".join(["psdb", *without_passwords(request["arguments"])]))
 

@@ -23,7 +23,7 @@ from psdb.cli.messages import print_error, print_line
 from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, first_user
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap, NotFormedError
+from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process, Shape
@@ -168,7 +168,7 @@ class _Supervisor:
         """Print the connection string after the bootstrap, and wait for a stop request."""
         try:
             await formed
-        except NotFormedError as error:
+        except BootstrapTimeoutError as error:
             print_error(f"{error}; see the logs in {self._layout.dbpath}")
             self._code = EXIT_FAILED
             return
@@ -179,7 +179,7 @@ class _Supervisor:
         suffix = ("&" if "?" in uri else "?") + "tls=true" if secure else ""
         if not self._options.auth:
             # Each server also logs this warning, but those logs do not reach the terminal.
-            with suppress(MongoError, NotFormedError):
+            with suppress(MongoError, BootstrapTimeoutError):
                 if await first_user.users_exist(bootstrap.run_user_command):
                     access_warning.print_warning()
         print_line(f"PSDB is ready: {uri}{suffix}")

@@ -14,7 +14,7 @@ from msgspec import Struct, field
 
 from psdb.cli.options import parse
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import ClusterBootstrap, NotFormedError
+from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer
 from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
 from psdb.testserver.ports import Ports
@@ -149,7 +149,7 @@ class Deployment:
         ]
         try:
             await forming
-        except NotFormedError as error:
+        except BootstrapTimeoutError as error:
             raise DeploymentError(str(error)) from None
         except asyncio.CancelledError:
             if report := self._exit_report():

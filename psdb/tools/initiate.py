@@ -13,7 +13,7 @@ from pymongo.errors import OperationFailure, PyMongoError
 from psdb.cli.argument_types import SetAddress
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import error_summary, print_error, print_line
-from psdb.launch.cluster_setup import NotFormedError, SetupSteps
+from psdb.launch.cluster_setup import BootstrapTimeoutError, SetupSteps
 from psdb.tools.connecting import direct_client
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -28,7 +28,7 @@ def initiate(
     """Initiate the replica sets, add the shards if a router is given, and return the exit code."""
     try:
         asyncio.run(_initiate(config, shards, router, timeout_seconds))
-    except (NotFormedError, OSError, PyMongoError) as error:
+    except (BootstrapTimeoutError, OSError, PyMongoError) as error:
         print_error(str(error), "psdb initiate")
         return EXIT_FAILED
     return 0

@@ -1,4 +1,4 @@
-"""`psdb backup` and `psdb restore`: of running and stopped servers, of one and of a cluster."""
+"""`psdb backup` and `psdb restore` for running and stopped servers and clusters."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from support.servers import Server
 
 
 def psdb(*arguments: str) -> tuple[int, str]:
-    """Run the tool; return its exit code and all it said."""
+    """Run the tool; return its exit code and output."""
     said = io.StringIO()
     with contextlib.redirect_stdout(said), contextlib.redirect_stderr(said):
         code = main(list(arguments))
@@ -103,7 +103,7 @@ def test_one_member_running_and_stopped(tmp_path: Path) -> None:
                 assert state(client) == before
 
 
-def test_damage_and_wrong_places_are_told(tmp_path: Path, server: Server) -> None:
+def test_corruption_and_wrong_directories_are_reported(tmp_path: Path, server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.backed_up.c.insert_many({"_id": n} for n in range(100))
         good("backup", str(tmp_path / "copy"), "--uri", server.uri)

@@ -1,4 +1,4 @@
-"""`bench/run.py --against`: it finds what is slower, and does not cry wolf."""
+"""`bench/run.py --against`: detects regressions without false alarms."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def against(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
 
 
 def rounds(seed: int, factor: float) -> tuple[list[float], list[float]]:
-    """Draw rounds on a machine that gets slower, with now and then one that is far off."""
+    """Generate measurements with drift and occasional outliers."""
     rng = random.Random(seed)
     old, new = [], []
     for number in range(60):

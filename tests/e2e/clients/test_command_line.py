@@ -1,4 +1,4 @@
-"""What the command line does with mistakes and signals."""
+"""Command-line errors, storage flags and signal handling."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_mistakes_end_with_one_line(tmp_path: Path) -> None:
+def test_errors_print_one_line(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("x")
     cases = [
@@ -172,9 +172,9 @@ def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("nohup", [False, True])
-def test_the_end_of_a_terminal_ends_it_cleanly_unless_nohup(tmp_path: Path, nohup: bool) -> None:
+def test_sighup_stops_the_server_unless_ignored(tmp_path: Path, nohup: bool) -> None:
     server = Server.up(tmp_path / "d", "--quiet")
-    kind = "SIG_IGN" if nohup else "SIG_DFL"  # whatever the tests themselves were started with
+    kind = "SIG_IGN" if nohup else "SIG_DFL"  # independent of how pytest was started
     first = f"import signal, runpy; signal.signal(signal.SIGHUP, signal.{kind})"
     server.program = ("-c", f"{first}; runpy.run_module('psdb', run_name='__main__')")
     with server, MongoClient(server.uri, serverSelectionTimeoutMS=3000) as client:
@@ -188,8 +188,8 @@ def test_the_end_of_a_terminal_ends_it_cleanly_unless_nohup(tmp_path: Path, nohu
     assert "Connection accepted" not in server.log_text()
 
 
-def test_a_log_that_nobody_reads_holds_nobody_up(tmp_path: Path) -> None:
-    """As a harness does that reads up to the line "PSDB is ready" and no further."""
+def test_a_full_log_pipe_does_not_block_the_server(tmp_path: Path) -> None:
+    """Some test harnesses stop reading after the "PSDB is ready" line."""
     process = subprocess.Popen(
         [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath", str(tmp_path / "d")],
         cwd=ROOT,

@@ -69,7 +69,7 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ("- 1", "must contain a YAML mapping"),
     ],
 )
-def test_what_is_not_honoured_is_named(tmp_path: Path, text: str, named: str) -> None:
+def test_invalid_options_are_rejected_by_name(tmp_path: Path, text: str, named: str) -> None:
     with pytest.raises(ConfigError, match=named):
         expanded(["shardsvr", "-f", written(tmp_path, text)])
     with pytest.raises(SystemExit) as ended:
@@ -83,7 +83,7 @@ def test_the_profilers_mode_is_a_level(tmp_path: Path, mode: str, level: int | N
     assert parse(["shardsvr", "-f", path]).profile == level
 
 
-def test_processes_of_a_cluster_get_them(tmp_path: Path) -> None:
+def test_settings_reach_child_processes(tmp_path: Path) -> None:
     path = written(tmp_path, "operationProfiling: {slowOpThresholdMs: 7}\nstorage: {dbPath: x}")
     options = parse(["up", "--replicas", "3", "--config", path])
     layout = Layout.plan(tmp_path / "x", Shape("", 3, 1, 1, 1), 1000, lambda: 2000)
@@ -129,7 +129,7 @@ security:
 #  authorization: enabled
 #replication:
 """
-"""As MongoDB's packages install it; one heading has lost its comment sign."""
+"""The file from MongoDB's packages, with one empty section uncommented."""
 
 
 def test_the_file_of_mongodbs_packages(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

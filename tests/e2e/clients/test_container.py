@@ -1,4 +1,4 @@
-"""The container's entry point, run as an engine runs it."""
+"""The container's entry point, invoked as a container engine invokes it."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ print(db.things.countDocuments(), db.things.findOne({name: "lamp"}).name);
 def test_the_first_start_runs_the_scripts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    folder = tmp_path / "initdb.d"
-    folder.mkdir()
-    (folder / "2.js").write_text(SCRIPT, encoding="utf-8")
-    (folder / "1.sh").write_text('echo "base $MONGO_INITDB_DATABASE"\n', encoding="utf-8")
-    (folder / "notes.txt").write_text("", encoding="utf-8")
+    directory = tmp_path / "initdb.d"
+    directory.mkdir()
+    (directory / "2.js").write_text(SCRIPT, encoding="utf-8")
+    (directory / "1.sh").write_text('echo "base $MONGO_INITDB_DATABASE"\n', encoding="utf-8")
+    (directory / "notes.txt").write_text("", encoding="utf-8")
     secret = tmp_path / "secret"
     secret.write_text("top\n", encoding="utf-8")
     monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", "root")
@@ -51,7 +51,7 @@ def test_the_first_start_runs_the_scripts(
     started: list[Any] = []
     given = ["psdb", "up", "--bind_ip_all", "--dbpath", str(dbpath), "--port", port]
     for _ in range(2):  # the second start finds data
-        assert main(given, folder, lambda *what: started.append(what)) == 0
+        assert main(given, directory, lambda *what: started.append(what)) == 0
     assert started == [("psdb", given)] * 2
     said = capfd.readouterr().out
     assert said.count("base shop\n") == 1
@@ -68,11 +68,11 @@ def test_the_first_start_runs_the_scripts(
 def test_a_script_that_fails_ends_the_start(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    folder = tmp_path / "initdb.d"
-    folder.mkdir()
-    (folder / "1.js").write_text("db.createCollection(nothing)", encoding="utf-8")
+    directory = tmp_path / "initdb.d"
+    directory.mkdir()
+    (directory / "1.js").write_text("db.createCollection(nothing)", encoding="utf-8")
     given = ["psdb", "up", "--dbpath", str(tmp_path / "data"), "--port", str(free_ports(1)[0])]
-    assert main(given, folder, lambda *_: pytest.fail("it started")) == 1
+    assert main(given, directory, lambda *_: pytest.fail("it started")) == 1
     assert "nothing is not defined" in capfd.readouterr().err
 
 
@@ -103,24 +103,24 @@ def test_flags_alone_are_psdbs_and_other_programs_run_as_they_are() -> None:
     ("", "psdb up --bind_ip_all --dbpath /data/db"), ("bash -c true", "bash -c true"),
     ("psdb up --port 5", "psdb up --port 5"),
 ])  # fmt: skip
-def test_flags_say_which_program_is_meant(typed: str, command: str) -> None:
+def test_flags_select_the_subcommand(typed: str, command: str) -> None:
     found = as_psdb(typed.split())
     assert found == command.split()
     if found[0] == "psdb":
         parse(found[1:])
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
-def test_a_folder_of_roots_is_given_to_the_images_user() -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change ownership")
+def test_a_directory_owned_by_root_is_chowned() -> None:
     with tempfile.TemporaryDirectory(dir="/tmp") as name:
-        folder = Path(name) / "db"
+        directory = Path(name) / "db"
         Path(name).chmod(0o755)
-        folder.mkdir(mode=0o700)
-        (folder / "old").write_text("x", encoding="utf-8")
+        directory.mkdir(mode=0o700)
+        (directory / "old").write_text("x", encoding="utf-8")
         script = (
             "import os, pathlib, psdb.container.user as user;"
-            f"folder = pathlib.Path({str(folder)!r}); user.become('nobody', folder);"
-            "(folder / 'new').write_text((folder / 'old').read_text()); print(os.getuid())"
+            f"directory = pathlib.Path({str(directory)!r}); user.become('nobody', directory);"
+            "(directory / 'new').write_text((directory / 'old').read_text()); print(os.getuid())"
         )
         done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
-        assert done.stdout.strip() == str((folder / "new").stat().st_uid) != "0", done.stderr
+        assert done.stdout.strip() == str((directory / "new").stat().st_uid) != "0", done.stderr

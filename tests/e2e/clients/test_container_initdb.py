@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import contextvars
 import os
+import subprocess
+import sys
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,7 +12,6 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from psdb.cli import main as psdb
 from psdb.cli.options import parse
 from psdb.container import command_lines, health
 from psdb.container.command_lines import as_psdb, dbpath_of
@@ -184,18 +184,16 @@ def test_the_health_check_follows_port_and_tls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PSDB_HEALTHCHECK_FILE", str(tmp_path / "health.json"))
-    monkeypatch.setattr("psdb.container.health.psdb", run_isolated)
     authority = Authority.new(tmp_path)
     tls = ["--tlsMode", "requireTLS", "--tlsCAFile", authority.file]
     tls += ["--tlsCertificateKeyFile", authority.issue("server", unit="servers")]
     server = container(tmp_path / "data", "--shardsvr", *tls, script="db.c.insertOne({})")
-    assert health.check() == 1
+    assert health_check() == 1
     with server:
-        assert health.check() == 0
+        assert health_check() == 0
         health.record(None)
-        assert health.check() == 1
+        assert health_check() == 1
 
 
-def run_isolated(arguments: list[str]) -> int:
-    """Run a tool without leaving its TLS settings behind for other tests."""
-    return contextvars.copy_context().run(psdb, arguments)
+def health_check() -> int:
+    return subprocess.run([sys.executable, "-m", "psdb.container.health"], check=False).returncode

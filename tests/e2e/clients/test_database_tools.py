@@ -37,7 +37,7 @@ pytestmark = pytest.mark.skipif(
 
 @pytest.fixture(scope="module", params=list(KINDS))
 def uri(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Give a cluster of each kind with one collection of each kind."""
+    """Provide each topology, with one collection of each kind."""
     path = tmp_path_factory.mktemp("tools") / "data"
     flags = KINDS[request.param]
     running: Any = Cluster(path, *flags) if flags else Server.up(path)
@@ -64,7 +64,7 @@ def fill(uri: str, *, sharded: bool) -> None:
 
 
 def tool(name: str, uri: str, *arguments: str) -> str:
-    """Run a tool; return all that it says."""
+    """Run a tool and return its output."""
     done = subprocess.run(
         [name, "--uri", uri, *arguments],
         env={**os.environ, "PATH": PATH},
@@ -124,7 +124,7 @@ def test_files(uri: str, tmp_path: Path) -> None:
     assert back.read_bytes() == file.read_bytes()
 
 
-def test_figures(uri: str) -> None:
+def test_statistics_tools(uri: str) -> None:
     assert "net_in" in tool("mongostat", uri, "-n", "1")
     if "replicaSet" in uri:  # MongoDB's routers have no `top` either
         assert "tools.plain" in tool("mongotop", uri, "-n", "1")
@@ -180,7 +180,9 @@ def test_users_come_back_from_a_dump_and_from_a_backup(tmp_path):
         with Server.up(tmp_path / folder, "--auth") as server:
             if folder == "new":
                 first_user(server, "bob")
-                shutil.rmtree(tmp_path / "dump/config")  # as mongorestore asks of any router's
+                shutil.rmtree(
+                    tmp_path / "dump/config"
+                )  # mongorestore requires this for a router's dump
                 tool("mongorestore", uri(server, "bob"), str(tmp_path / "dump"))
             with MongoClient(uri(server, "eve")) as client:
                 assert client.shop.c.find_one() == {"_id": 1}

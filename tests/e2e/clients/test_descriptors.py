@@ -1,4 +1,4 @@
-"""A server whose limit of open files is small: clients are turned away, files open all the same."""
+"""Under a low open-file limit, a server rejects clients but can still open its data files."""
 
 from __future__ import annotations
 
@@ -38,6 +38,6 @@ def test_a_storm_of_clients_leaves_the_files_alone(tmp_path: Path) -> None:
 
 
 def full(client: MongoClient[dict[str, Any]]) -> dict[str, int] | None:
-    """Return the figures of the connections when there is room for none."""
+    """Return the connection counters once no more connections are available."""
     connections: dict[str, int] = client.admin.command("serverStatus")["connections"]
     return None if connections["available"] else connections

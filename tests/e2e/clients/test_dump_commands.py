@@ -1,4 +1,4 @@
-"""The commands that mongodump and mongorestore send, there and back."""
+"""The commands that mongodump and mongorestore send."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_database_is_dumped_and_restored_by_commands(server: Server) -> None:
 
 
 def _restore(client: MongoClient[dict[str, Any]], row: dict[str, Any]) -> None:
-    """Make one collection anew of what the dump's commands say of it."""
+    """Recreate a collection from the results of the dump commands."""
     source, target, name = client.dumped, client.restored, row["name"]
     options = {**row["options"], **({"idIndex": row["idIndex"]} if "idIndex" in row else {})}
     target.command("create", name, **options)

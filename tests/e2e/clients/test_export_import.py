@@ -1,4 +1,4 @@
-"""`psdb export` and `psdb import`: mongoexport's JSON and CSV there and back."""
+"""`psdb export` and `psdb import`: round trips in mongoexport's JSON and CSV formats."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def things(server: Server) -> Iterator[Any]:
 
 @dataclass
 class Done:
-    """How a tool ended and what it wrote."""
+    """A tool's exit code and output."""
 
     returncode: int
     stdout: str
@@ -67,7 +67,7 @@ def psdb(server: Server, tool: str, *arguments: str, stdin: str = "") -> Done:
 
 
 @pytest.mark.parametrize("flags", [(), ("--jsonArray",)])
-def test_every_type_there_and_back(
+def test_every_type_survives_a_round_trip(
     server: Server, things: Any, tmp_path: Path, flags: tuple[str, ...]
 ) -> None:
     things.insert_one(EVERYTHING)
@@ -83,7 +83,7 @@ def test_every_type_there_and_back(
     assert row["t"] == "long"
 
 
-def test_which_documents_and_fields(server: Server, things: Any) -> None:
+def test_query_and_field_selection(server: Server, things: Any) -> None:
     done = psdb(
         server,
         "export",
@@ -109,7 +109,7 @@ def test_which_documents_and_fields(server: Server, things: Any) -> None:
     assert psdb(server, "export", "-c", "things", "-q", "{a: }").returncode == 1
 
 
-def test_csv_there_and_back(server: Server, things: Any, tmp_path: Path) -> None:
+def test_csv_round_trip(server: Server, things: Any, tmp_path: Path) -> None:
     things.insert_one({"_id": "text", "a": "one, two", "b": {"c": 'a "b"'}})
     out = tmp_path / "out.csv"
     done = psdb(
@@ -153,7 +153,7 @@ def test_extended_forms_are_read_wherever_they_begin(server: Server, things: Any
         assert list(map(type, things.distinct("_id"))) == [int, Int64]
 
 
-def test_bad_input_is_told(server: Server, things: Any) -> None:
+def test_bad_input_is_reported(server: Server, things: Any) -> None:
     done = psdb(server, "import", "-c", "things", stdin='{"_id": "x"} {"_id": ')
     assert done.returncode == 1
     assert "document 2 is no valid JSON" in done.stderr
@@ -163,7 +163,7 @@ def test_bad_input_is_told(server: Server, things: Any) -> None:
 
 
 def test_a_file_by_its_name_alone(server: Server, tmp_path: Path) -> None:
-    """Whoever has a table types no more than its name."""
+    """The format, header and collection are inferred from the file name."""
     file = tmp_path / "named sales.2026.CSV"
     file.write_text("city,n\nBern,1\nOslo,2\n", encoding="utf-8")
     assert psdb(server, "import", str(file)).returncode == 0

@@ -1,4 +1,4 @@
-"""PSDB installed beside an application: it takes no name that the application might have."""
+"""Installed next to an application, PSDB does not shadow the application's modules."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ APPLICATIONS = {
     "folders without __init__.py": ("router/views.py", "shardsvr/views.py"),
     "modules": ("router.py", "configsvr.py"),
 }
-"""Each one's files, with the names that PSDB's folders have in a checkout."""
+"""Each application's files, named like the top-level directories of a PSDB checkout."""
 
 
 @pytest.fixture(scope="module")

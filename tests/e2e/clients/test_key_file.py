@@ -1,4 +1,4 @@
-"""`--keyFile` takes what MongoDB takes, and nothing else."""
+"""`--keyFile` accepts exactly the files that MongoDB accepts."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ BAD = {
 }
 
 
-def file(folder: Path, content: str, mode: int = 0o600) -> str:
-    path = folder / "key"
+def file(directory: Path, content: str, mode: int = 0o600) -> str:
+    path = directory / "key"
     path.write_text(content, encoding="utf-8")
     path.chmod(mode)
     return str(path)
@@ -46,18 +46,18 @@ def test_keys(tmp_path: Path, content: str) -> None:
 
 
 @pytest.mark.parametrize("content", BAD)
-def test_no_keys(tmp_path: Path, content: str) -> None:
+def test_invalid_keys(tmp_path: Path, content: str) -> None:
     with pytest.raises(KeyFileError, match=BAD[content]):
         read_keys(file(tmp_path, content))
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o610])
-def test_others_may_not_read_it(tmp_path: Path, mode: int) -> None:
+def test_open_permissions_are_rejected(tmp_path: Path, mode: int) -> None:
     with pytest.raises(KeyFileError, match="permissions"):
         read_keys(file(tmp_path, "abcdefgh", mode))
 
 
-def test_a_file_that_is_made(tmp_path: Path) -> None:
+def test_generated_keys_are_random(tmp_path: Path) -> None:
     keys = []
     for name in ("one", "two"):
         write_key(tmp_path / name, os.urandom)

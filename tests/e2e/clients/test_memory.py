@@ -1,4 +1,4 @@
-"""Memory comes back: no cyclic garbage, nothing kept of what is gone, and a size that stays."""
+"""Memory leaks: no cyclic garbage, no references to dropped objects, and a stable process size."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MIB = 2**20
 
 
 def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedServer]]:
-    """Start servers of a kind; return the address for clients and those that are looked at."""
+    """Start a deployment. Return the clients' address and the addresses of the probed servers."""
     if kind == "up":
         path = folder / "up"
         up = stack.enter_context(ProbedServer(["up", "--dbpath", str(path)], path))
@@ -61,11 +61,11 @@ def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedSe
     ],
 )
 def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) -> None:
-    """What failed is gone with its reply, and what a client had with its connection."""
+    """Errors are freed with their reply, and client state with its connection."""
     with ExitStack() as stack:
         uri, servers = start(stack, kind, tmp_path)
         early = stack.enter_context(Visitors(uri))
-        early.round(size)  # what is imported late leaves some
+        early.round(size)  # lazy imports create some garbage
         for server in servers:
             server.garbage()
         with Visitors(uri) as visitors:
@@ -93,11 +93,11 @@ BOUNDED = {
     "Versions._admitted": "what 10,000 unsharded collections rest on",
     "psdb_base.namespaces._KNOWN_GOOD": "1024 legal names",
 }
-"""What may still name a collection that is gone, and what of it: it is a window, or small."""
+"""Bounded structures that may still refer to a dropped collection."""
 
 
 def use_and_drop(client: MongoClient[Any], name: str) -> None:
-    """Do to collections of a database what is kept by name, and have all of them go."""
+    """Use every feature that keeps state by namespace, then drop the collections."""
     db = client[name]
     client.admin.command("enableSharding", name)
     client.admin.command("shardCollection", f"{name}.sharded", key={"a": 1})
@@ -119,8 +119,8 @@ def use_and_drop(client: MongoClient[Any], name: str) -> None:
     client.drop_database(name)
 
 
-def test_nothing_is_kept_of_what_was_dropped(tmp_path: Path) -> None:
-    """No table by name, no cache and no list goes on about databases and collections."""
+def test_dropped_namespaces_are_not_retained(tmp_path: Path) -> None:
+    """No table, cache or list refers to a dropped database or collection."""
     with ExitStack() as stack:
         uri, servers = start(stack, "up", tmp_path)
         with MongoClient(uri) as client:
@@ -133,7 +133,7 @@ def test_nothing_is_kept_of_what_was_dropped(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_memory_does_not_grow_with_what_was_done(fresh_server: Server) -> None:
+def test_memory_does_not_grow_with_repeated_work(fresh_server: Server) -> None:
     """The rounds of `bench/memory.py`, with smaller messages."""
     with Visitors(fresh_server.uri) as visitors:
         for _ in range(3):
@@ -161,7 +161,7 @@ def test_the_memory_of_a_dropped_collection_goes_back_to_the_system(fresh_server
             time.sleep(0.1)
 
 
-def test_connections_that_took_the_short_way_leave_nothing(tmp_path):
+def test_fast_path_connections_do_not_leak(tmp_path):
     with ExitStack() as stack:
         uri, servers = start(stack, "up", tmp_path)
         for visits in (1, 20):

@@ -1,4 +1,4 @@
-"""`--metricsPort`: what Prometheus gets of a router and of members."""
+"""`--metricsPort`: Prometheus metrics of routers and members."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
 
 
 def healthy(port: int) -> dict[str, float] | None:
-    """Return a member's figures once it knows that all are well."""
+    """Return a member's metrics once it reports all members as healthy."""
     found = figures(port)
     health = [value for name, value in found.items() if "rs_members_health{" in name]
     return found if health == [1, 1] else None

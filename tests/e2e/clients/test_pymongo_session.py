@@ -1,4 +1,4 @@
-"""A pymongo session against `psdb up`: what an application does first."""
+"""A pymongo session against `psdb up`: the basic operations of an application."""
 
 from __future__ import annotations
 
@@ -297,7 +297,7 @@ def test_unacknowledged_writes(db: Database) -> None:
     assert db.w0.count_documents({}) == 1
 
 
-def test_what_comes_later_answers_clearly(client: MongoClient) -> None:
+def test_unsupported_features_fail_clearly(client: MongoClient) -> None:
     with pytest.raises(OperationFailure) as error:
         client.admin.command("saslStart", mechanism="SCRAM-SHA-256", payload=b"")
     assert error.value.code == 18

@@ -66,9 +66,7 @@ def test_ping(server: Server) -> None:
         (),
     ],
 )
-def test_flags_not_honoured_exit_2_and_name_themselves(
-    arguments: tuple[str, ...], tmp_path: Path
-) -> None:
+def test_unsupported_flags_are_rejected_by_name(arguments: tuple[str, ...], tmp_path: Path) -> None:
     extra = ("--dbpath", str(tmp_path)) if arguments[:1] == ("up",) else ()
     done = run_psdb(*arguments, *extra)
     assert done.returncode == 2, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""Small files whose form hides what is meant."""
+"""Input files with misleading encodings or layouts."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def test_a_configuration_that_was_pasted_from_a_page(tmp_path, encoding):
     assert flags == config_file.flags_of(str(clean), "shardsvr") != []
 
 
-def test_a_title_above_one_column_is_told_of(tmp_path, server, capsys):
+def test_a_title_above_one_column_is_reported(tmp_path, server, capsys):
     table = tmp_path / "titled.csv"
     table.write_text("Our customers\n\nmail\na@example.org\n")
     assert program.main(["import", str(table), "--uri", server.uri, "--db", "titled"]) == 0

@@ -16,7 +16,7 @@ from pymongo.errors import OperationFailure
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
 from psdb.cli.options import parse
-from psdb.cli.tls_options import without_passwords
+from psdb.cli.passwords import without_passwords
 from psdb.launch.child_arguments import command_line
 from psdb.launch.key_file import write_key
 from psdb.launch.layout import Layout, Shape
@@ -40,6 +40,21 @@ def test_a_key_file_in_the_configuration_implies_authentication(
     (tmp_path / "conf").write_text(f"security: {{{security}}}", encoding="utf-8")
     for config in (["--config", str(tmp_path / "conf")], [f"-f{tmp_path / 'conf'}"]):
         assert parse(["shardsvr", *config, *flags]).auth is auth
+
+
+def test_x509_cluster_authentication_in_the_configuration_implies_it_too(tmp_path: Path) -> None:
+    tls = "{mode: requireTLS, CAFile: ca, certificateKeyFile: pem}"
+    text = f"{{security: {{clusterAuthMode: x509}}, net: {{tls: {tls}}}}}"
+    (tmp_path / "conf").write_text(text, encoding="utf-8")
+    assert parse(["shardsvr", "--config", str(tmp_path / "conf")]).auth
+
+
+def test_a_server_warns_about_root_variables_that_it_does_not_use(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", "ada")
+    with Server(["shardsvr", "--dbpath", str(tmp_path / "data")], tmp_path / "data") as server:
+        assert "WARNING: psdb shardsvr ignores MONGO_INITDB_ROOT_*" in server.log_text()
 
 
 def create_user_code(cluster: Cluster, address: str) -> int | None:

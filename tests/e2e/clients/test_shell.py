@@ -1,4 +1,4 @@
-"""`psdb shell`: its words, and lambdas that become filters and are never executed."""
+"""`psdb shell`: its commands, and the compilation of lambdas to filters."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ LAMBDAS = (
 )
 
 
-def test_a_lambda_chooses_what_python_would(server: Server) -> None:
+def test_a_lambda_matches_the_same_documents_as_in_python(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.shell.cars.insert_many(CARS)
         for text in LAMBDAS:
@@ -83,7 +83,7 @@ def test_values_in_lambdas() -> None:
     ("lambda d: d['$where'] == 1", "no equivalent for"),
     ("lambda d: " + "not " * 5000 + "d", "nested"),
 ])  # fmt: skip
-def test_what_has_no_counterpart_is_refused(text: str, why: str) -> None:
+def test_unsupported_constructs_are_rejected(text: str, why: str) -> None:
     with pytest.raises(LambdaError) as told:
         compile_filter(text)
     assert why in str(told.value)
@@ -99,7 +99,7 @@ def typed(server: Server, *lines: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_every_word(server: Server) -> None:
+def test_every_command(server: Server) -> None:
     done = typed(
         server,
         "create words.cars",
@@ -126,7 +126,7 @@ def test_every_word(server: Server) -> None:
         assert part in done.stdout
 
 
-def test_mistakes_are_told_and_the_shell_goes_on(server: Server) -> None:
+def test_errors_do_not_end_the_shell(server: Server) -> None:
     done = typed(server, "read 1", "nonsense", "use a", "read 1", "insert 5", "query {", "use b.c")
     assert done.returncode == 1
     assert done.stdout.splitlines() == ["using test.a", "using b.c"]

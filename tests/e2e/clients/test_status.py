@@ -1,4 +1,4 @@
-"""`psdb status`: what it shows of a cluster, and of one whose parts are down."""
+"""`psdb status`: output for healthy and partly unreachable clusters."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def test_the_default_cluster(server: Server) -> None:
     assert "shard0" in shown
 
 
-def test_what_psdb_up_prints_is_an_address(server: Server) -> None:
-    """The first server that answers is asked."""
+def test_a_connection_string_is_accepted(server: Server) -> None:
+    """The first server that responds is used."""
     uri = f"mongodb://127.0.0.1:1,127.0.0.1:{server.port}/shop?replicaSet=rs0"
     done = psdb_status(uri, "--json")
     assert json.loads(done.stdout)["address"] == f"127.0.0.1:{server.port}"
@@ -62,19 +62,19 @@ def test_addresses(text: str, found: list[str]) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "h:port", ":1", "h:65536", "a,,b", "mongodb+srv://h/"])
-def test_what_is_no_address(text: str) -> None:
+def test_invalid_addresses(text: str) -> None:
     done = psdb_status(text)
     assert done.returncode == 2
     assert "bad address" in done.stderr
 
 
-def test_a_server_that_is_away() -> None:
+def test_an_unreachable_server() -> None:
     done = psdb_status("127.0.0.1:1")
     assert done.returncode == 1
     assert "127.0.0.1:1" in done.stderr
 
 
-def test_what_is_shown() -> None:
+def test_text_output() -> None:
     text = render(
         {
             "address": "h:1",

@@ -15,7 +15,7 @@ from support.servers import Server
 
 
 async def first_event(stream: Any, collection: Any) -> dict[str, Any]:
-    """Write until a stream, which may not be open yet, hears of it."""
+    """Write until the change stream, which may not be open yet, reports an event."""
     heard = asyncio.ensure_future(stream.next())
     while not heard.done():
         await collection.insert_one({})

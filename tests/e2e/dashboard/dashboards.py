@@ -42,7 +42,7 @@ class Dashboard:
     def send(
         self, method: str, path: str, body: bytes = b"", **headers: str | None
     ) -> tuple[int, http.client.HTTPMessage, bytes]:
-        """Send a request; None leaves one of the page's own headers out."""
+        """Send a request; a header set to None is omitted."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
         sent = {name: value for name, value in {**self.headers, **headers}.items() if value}
         connection.request(method, path, body, sent)
@@ -52,7 +52,7 @@ class Dashboard:
         return found
 
     def ask(self, call: str, **body: Any) -> Any:
-        """Ask as the page does; an error is given as its text."""
+        """Call the API as the page does. An error is returned as its message."""
         status, _, text = self.send("POST", f"/api/{call}", json.dumps(body).encode())
         reply = json.loads(text)
         return reply if status == 200 else reply["error"]

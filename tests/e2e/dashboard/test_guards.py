@@ -1,4 +1,4 @@
-"""Who may ask the dashboard what: by name, by origin, by login; and what it refuses to do."""
+"""The dashboard's access control: Host, Origin, login and read-only mode."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def dashboard(server: Server) -> Iterator[Dashboard]:
     ("127.0.0.1:{port}", 200), ("localhost:{port}", 200), ("psdb.test:{port}", 200),
     ("127.0.0.1", 421), ("127.0.0.1:1", 421), ("rebound.example:{port}", 421),
 ])  # fmt: skip
-def test_only_its_own_names_reach_it(dashboard: Dashboard, host: str, status: int) -> None:
+def test_unknown_host_names_are_rejected(dashboard: Dashboard, host: str, status: int) -> None:
     name = host.format(port=dashboard.port)
     assert dashboard.send("GET", "/", Host=name)[0] == status
     asked = dashboard.send("POST", "/api/databases", b"{}", Host=name, Origin=f"http://{name}")
@@ -37,7 +37,7 @@ def test_only_its_own_names_reach_it(dashboard: Dashboard, host: str, status: in
 @pytest.mark.parametrize("origin", [
     None, "null", "http://evil.example", "http://127.0.0.1:1", "https://127.0.0.1:{port}",
 ])  # fmt: skip
-def test_other_pages_ask_nothing(dashboard: Dashboard, origin: str | None) -> None:
+def test_foreign_origins_are_rejected(dashboard: Dashboard, origin: str | None) -> None:
     origin = origin and origin.format(port=dashboard.port)
     status, headers, _ = dashboard.send("POST", "/api/databases", b"{}", Origin=origin)
     assert status == 403
@@ -50,7 +50,9 @@ def test_other_pages_ask_nothing(dashboard: Dashboard, origin: str | None) -> No
     ("/api/documents", b"{}", 400), ("/api/documents", b'{"db":"a b","collection":"x"}', 400),
     ("/api/documents", b'{"db":"a","collection":"x","skip":"y"}', 400),
 ])  # fmt: skip
-def test_bad_requests_are_told(dashboard: Dashboard, path: str, body: bytes, status: int) -> None:
+def test_bad_requests_are_reported(
+    dashboard: Dashboard, path: str, body: bytes, status: int
+) -> None:
     found = dashboard.send("POST", path, body)
     assert found[0] == status
     assert json.loads(found[2])["error"]
@@ -69,7 +71,7 @@ def test_files_outside_the_page_are_not_served(dashboard: Dashboard) -> None:
     assert "script-src 'self'" in headers["Content-Security-Policy"]
 
 
-def test_it_only_reads(dashboard: Dashboard, server: Server) -> None:
+def test_it_is_read_only_by_default(dashboard: Dashboard, server: Server) -> None:
     where = {"db": "guards", "collection": "a"}
     with MongoClient(server.uri) as client:
         client.guards.a.insert_one({"_id": 1})
@@ -82,7 +84,7 @@ def test_it_only_reads(dashboard: Dashboard, server: Server) -> None:
         assert sorted(client.guards.list_collection_names()) == ["a", "b"]
 
 
-def test_a_cluster_with_users_asks_who_it_is(tmp_path: Path) -> None:
+def test_a_cluster_with_users_requires_a_login(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--auth") as server, MongoClient(server.uri) as client:
         client.admin.command("createUser", "ann", pwd="secret", roles=["root"])
         with Dashboard(f"mongodb://ann:secret@127.0.0.1:{server.port}/") as dashboard:
@@ -102,7 +104,7 @@ def test_a_cluster_with_users_asks_who_it_is(tmp_path: Path) -> None:
             assert dashboard.ask("databases") == "log in first"
 
 
-def test_it_comes_and_goes_with_psdb_up(tmp_path: Path) -> None:
+def test_it_starts_and_stops_with_psdb_up(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--dashboard") as server:
         found = wait_until(
             lambda: re.search(r"Dashboard: (\S+)", server.log_text()), "the dashboard is there"

@@ -1,4 +1,4 @@
-"""The page as people see it, in Chromium: what happens to a cluster shows within two seconds."""
+"""The dashboard page in Chromium. Cluster changes must appear within two seconds."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="module")
 def data(server: Server) -> Iterator[str]:
-    """Give a database with names and values that would be markup."""
+    """Provide a database whose names and values contain HTML."""
     with MongoClient(server.uri) as client:
         client.page.things.insert_many(
             {"name": EVIL, EVIL: n, "n": n, "city": "Bern" if n % 3 else "Oslo"} for n in range(60)
@@ -47,7 +47,7 @@ def dashboard(server: Server) -> Iterator[Dashboard]:
         yield running
 
 
-def test_what_happens_shows_within_two_seconds(
+def test_cluster_changes_appear_within_two_seconds(
     browser: Browser, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     path = tmp_path_factory.mktemp("two") / "data"

@@ -1,4 +1,4 @@
-"""What `psdb up` lays out for several processes."""
+"""The layout of a multi-process `psdb up`."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_ports_stay_and_a_cluster_may_grow(tmp_path: Path) -> None:
         ("processes", ["cluster.json", "rs0-0/journal"]),
     ],
 )
-def test_no_command_takes_a_folder_with_other_data_for_an_empty_one(
+def test_a_directory_with_another_kind_of_data_is_rejected(
     tmp_path: Path, own: str, made: list[str]
 ) -> None:
     (tmp_path / "lost+found").mkdir()
@@ -103,7 +103,7 @@ def test_other_clusters_are_left_alone(tmp_path: Path) -> None:
         (Shape("rs0", routers=2), "--routers"),
     ],
 )
-def test_numbers_that_make_no_cluster(shape: Shape, flag: str) -> None:
+def test_invalid_counts(shape: Shape, flag: str) -> None:
     with pytest.raises(ValueError, match=flag):
         shape.check()
 

@@ -1,4 +1,4 @@
-"""Filters and pipelines as people type them."""
+"""The parser for JSON, Extended JSON and mongosh notation."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_values(text: str, value: object) -> None:
     ("[" * 200, "more than 100 levels"), ("{\n a: ?}", "(line 2, column 5)"),
     ("db.dropDatabase()", "db is not a value"), ("ObjectId.constructor", "expected ( after"),
 ])  # fmt: skip
-def test_mistakes_name_their_place(text: str, why: str) -> None:
+def test_errors_include_their_position(text: str, why: str) -> None:
     with pytest.raises(NotationError) as told:
         parse(text)
     assert why in str(told.value)

@@ -1,4 +1,4 @@
-"""A start on a large folder shows how far it is."""
+"""The progress bar shown while a large data directory loads."""
 
 import asyncio
 import io
