@@ -146,10 +146,10 @@ class ReplicaScenario(Trial):
             node.machine.clock.skew_ms = rng.choice([0, 0, -5000, 60_000])
             node.machine.clock.drift = rng.choice([0.0, 0.0, 0.001])
             # With a short log a member that was away needs a snapshot, with a whole one never.
-            node.storage.options = replace(draw_store_options(rng), oplog_bytes=10**9)
+            node.store_options = replace(draw_store_options(rng), oplog_bytes=10**9)
             if self.plan.short_logs:
-                node.storage.options = replace(
-                    node.storage.options,
+                node.store_options = replace(
+                    node.store_options,
                     oplog_bytes=rng.choice([0, 20_000]),
                     segment_bytes=rng.choice([2000, 20_000]),
                     checkpoint_log_bytes=rng.choice([5000, 50_000]),

@@ -182,7 +182,7 @@ class Scenario(Trial):
             node.machine.disk.delay_seconds = self.plan.disk_seconds
             node.machine.clock.skew_ms = self.rng.choice([0, 0, -5000, 3_600_000])
             node.machine.clock.drift = self.rng.choice([0.0, 0.0, 0.001])
-            node.storage.options = draw_store_options(self.rng)
+            node.store_options = draw_store_options(self.rng)
             node.note = self.note
             if keep_log:
                 node.machine.log.lines = collections.deque()

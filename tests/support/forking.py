@@ -125,8 +125,17 @@ class _ForkServerClient:
 _fork_server = functools.cache(_ForkServerClient)
 
 
+def _interpreter_settings() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+
+
+_INITIAL_SETTINGS = _interpreter_settings()
+
+
 def _can_fork() -> bool:
-    return "PYTEST_VERSION" in os.environ and not WHOLE and "PSDB_COLD_START" not in os.environ
+    if WHOLE or "PSDB_COLD_START" in os.environ or "PYTEST_VERSION" not in os.environ:
+        return False
+    return _interpreter_settings() == _INITIAL_SETTINGS  # only a new interpreter reads these
 
 
 def start_psdb(

@@ -19,21 +19,11 @@ from psdb.launch.layout import Layout, Shape
 from psdb.launch.serve import store_options
 from psdb_base.bson_codec import encode
 from psdb_wire.frames import build_op_msg
+from support.forking import run_psdb
 from support.servers import Server
 from support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
-
-
-def psdb(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "psdb", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=20,
-        cwd=ROOT,
-        check=False,
-    )
 
 
 def test_errors_print_one_line(tmp_path: Path) -> None:
@@ -46,7 +36,7 @@ def test_errors_print_one_line(tmp_path: Path) -> None:
         (("ping", "localhost:x"), 2),
     ]
     for arguments, code in cases:
-        done = psdb(*arguments)
+        done = run_psdb(*arguments)
         assert done.returncode == code, (arguments, done.stdout, done.stderr)
         assert "Traceback" not in done.stderr
         assert len(done.stderr.strip().splitlines()) == 1

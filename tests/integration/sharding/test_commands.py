@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import bson
@@ -14,13 +13,7 @@ from pymongo.errors import OperationFailure
 
 from psdb_router.commands.admin.sharding import differences
 from support.servers import RawClient
-
-
-def wait(seconds: float, done: Any) -> None:
-    deadline = time.monotonic() + seconds
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+from support.waiting import wait_until
 
 
 def refused(client: pymongo.MongoClient, code: int, *args: Any, **kwargs: Any) -> str:
@@ -255,14 +248,20 @@ def test_balancer_and_draining(sharded: Any, db: Any) -> None:
     assert status["firstComplianceViolation"] == "chunksImbalance"
     client.admin.command("balancerStart")
     try:
-        wait(60, lambda: client.admin.command("balancerCollectionStatus", ns)["balancerCompliant"])
+        wait_until(
+            lambda: client.admin.command("balancerCollectionStatus", ns)["balancerCompliant"],
+            strict=True,
+        )
         assert len({c["shard"] for c in chunks_of(client, ns)}) == 3
         assert db.c.count_documents({}) == 500
         client.admin.command("movePrimary", db.name, to="shard0")
         assert client.admin.command("removeShard", "shard2")["state"] == "started"
         for row in list(client.config.databases.find({"primary": "shard2"})):
             client.admin.command("movePrimary", row["_id"], to="shard0")
-        wait(60, lambda: client.admin.command("removeShard", "shard2")["state"] == "completed")
+        wait_until(
+            lambda: client.admin.command("removeShard", "shard2")["state"] == "completed",
+            strict=True,
+        )
         assert db.c.count_documents({}) == 500
         assert client.admin.command("removeShard", "shard1")["state"] == "started"
         refused(client, 20, "removeShard", "shard0")
