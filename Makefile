@@ -3,7 +3,8 @@ PYTHON ?= python3.11
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
-WORKERS ?= 2
+# One more worker than a two-core machine has, because tests of servers spend much time waiting.
+WORKERS ?= 3
 SEED ?= 0
 PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
 PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
@@ -51,6 +52,7 @@ $(STAMP): pyproject.toml requirements.lock
 run: install
 	$(BIN)/psdb up --dashboard
 
+quick: WORKERS = 2
 quick: install
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .

@@ -12,8 +12,10 @@ import pymongo
 import pytest
 from pymongo.errors import BulkWriteError, OperationFailure
 
+from support.slices import size
+
 THREADS = 12
-ROUNDS = 3
+ROUNDS = size(1, 3)
 Step = Callable[[Any], Any]
 
 
