@@ -21,6 +21,7 @@ from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
+from psdb_store.transactions.transaction import Transaction
 
 
 class CollectionAccess:
@@ -99,7 +100,7 @@ class CollectionAccess:
             collection = self._storage.engine.collection(db, name)
             if collection is None:
                 self._catalog.check_new_name(db, name)
-                if op.snapshot is not None:
+                if isinstance(op.snapshot, Transaction):  # not a snapshot read with `$merge`
                     return made_inside(op, db, name)
                 await self._catalog.create_quietly(db, name, {})
             elif collection.is_view:
@@ -124,7 +125,7 @@ class CollectionAccess:
         """
         assert collection.busy is not None, "there is something to wait for"
         limit = self._parameters["maxTransactionLockRequestTimeoutMillis"]
-        if op.snapshot is None or limit < 0:
+        if not isinstance(op.snapshot, Transaction) or limit < 0:
             with waiting():
                 await collection.busy
             return

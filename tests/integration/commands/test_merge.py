@@ -127,3 +127,12 @@ def test_merge(one: Merge, place: str, request: pytest.FixtureRequest) -> None:
         db.source.aggregate(pipeline)
     assert ("target" in db.list_collection_names()) == (one.after is not None)
     assert in_order(list(db.target.find().sort("_id", 1))) == in_order(one.after or [])
+
+
+def test_a_snapshot_read_creates_the_target_of_merge(db: Any) -> None:
+    db.source.insert_one({"_id": 1})
+    pipeline = [{"$merge": "target"}]
+    db.command(
+        "aggregate", "source", pipeline=pipeline, cursor={}, readConcern={"level": "snapshot"}
+    )
+    assert list(db.target.find()) == [{"_id": 1}]
