@@ -95,7 +95,7 @@ def test_what_a_lost_connection_had_open_ends(cluster):
 @pytest.mark.parametrize(
     ("flags", "said"),
     [
-        (["--routers", "2"], "is taken"),
+        (["--routers", "2"], "is in use"),
         ([], "requires separate router"),
         (["--replset", "a"], "requires separate router"),
     ],
