@@ -30,20 +30,21 @@ from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.coordination.coordinator import PrimaryOnlyService
+from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
-from psdb_shardsvr.fast_path import commands as express
-from psdb_shardsvr.fast_path.base import MetadataEpoch
+from psdb_shardsvr.fast_path import commands as fast_path
+from psdb_shardsvr.fast_path.base import FastPathContext
 from psdb_shardsvr.maintenance import profiler, status, ttl
+from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
-from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.middleware.admissions import Admissions
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
@@ -174,7 +175,7 @@ class Member(Node):
     def _wire_transactions(self) -> None:
         world = self.world
         self.session_checkout = SessionCheckout()
-        self.era = MetadataEpoch()
+        self._epoch = MetadataEpoch()
         self.history = History(self.storage, self.parameters, world.clock)
         self.transactions = Transactions(
             world,
@@ -257,12 +258,25 @@ class Member(Node):
     def _wire_middleware(self) -> None:
         storage, replica_set, role = self.storage, self.replica_set, self.replication
         admissions = Admissions(
-            storage, replica_set, self.clock, self.profiler, self.versions, self.settings
+            storage,
+            replica_set,
+            self.clock,
+            self.profiler,
+            self.versions,
+            self.settings,
+            self.sharding.sections,
+            self._epoch,
         )
         snapshots = SnapshotReads(storage, self.history, role, self.identity)
         self.read_concern = ReadConcernLayer(storage, replica_set, snapshots)
         self.write_layers = WriteLayers(
-            storage, replica_set, self.settings, self.fsync_lock, self.session_checkout
+            storage,
+            replica_set,
+            self.settings,
+            self.fsync_lock,
+            self.session_checkout,
+            self.write_admission,
+            self._epoch,
         )
         statements = StatementSteps(
             storage,
@@ -272,10 +286,22 @@ class Member(Node):
             self.transactions,
             self.session_checkout,
             self.world.clock,
+            self._epoch,
         )
-        self.compose(
-            command_stack(admissions, self.read_concern, self.write_layers),
-            transaction_stack(admissions, statements, self.write_layers),
+        stack = command_stack(admissions, self.read_concern, self.write_layers)
+        in_transactions = transaction_stack(admissions, statements, self.write_layers)
+        self.compose(stack, in_transactions)
+        self._fast_path = FastPathContext(
+            self,
+            stack,
+            in_transactions,
+            storage,
+            replica_set,
+            self._epoch,
+            self.sharding,
+            self.transactions,
+            self.fsync_lock,
+            self.preparer,
         )
 
     @property
@@ -315,7 +341,9 @@ class Member(Node):
 
     def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
         """Return what answers requests that have this precedent; see `psdb_shardsvr.fast_path`."""
-        return super().lane(known, routed) or express.open_fast_path(self, known, routed)
+        return super().lane(known, routed) or fast_path.open_fast_path(
+            self._fast_path, known, routed
+        )
 
     @property
     def watches_requests(self) -> bool:
@@ -458,18 +486,9 @@ class Member(Node):
 
     def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
         """Count what an operation did; keep it where its database is profiled."""
-        counters = self.operations.counters
-        if op.returned:
-            counters.documents["returned"] += op.returned
-        if op.execution is not None or op.by_id:
-            keys, docs = op.examined()
-            counters.keys += keys
-            counters.docs += docs
+        keys, docs = op.examined() if op.execution is not None or op.by_id else (0, 0)
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
-        if collection is not None:
-            if collection.usage is None:
-                collection.usage = Usage()
-            collection.usage.add(op.name, micros)
+        account(self.operations.counters, collection, op.name, micros, keys, docs, op.returned)
         if op.profiled:
             self._profile_writer.record(
                 op, micros, raw, error, slow_ms=self.slow_ms, sample_rate=self.sample_rate

@@ -1,4 +1,4 @@
-"""What routers and shards ask the catalog: routes, ownership, outcomes of migrations."""
+"""Database placement and the recorded outcomes of migrations and catalog changes."""
 
 from __future__ import annotations
 

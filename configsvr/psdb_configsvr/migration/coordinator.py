@@ -1,4 +1,4 @@
-"""Moving ranges between shards: by hand (`moveChunk`, `moveRange`) and for the balancer."""
+"""Chunk moves and merges, shared by the chunk commands and the balancer."""
 
 from __future__ import annotations
 

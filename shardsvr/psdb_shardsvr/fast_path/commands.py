@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.binary import Binary
 from bson.int64 import Int64
@@ -17,16 +17,13 @@ from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, compile_update
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
-from psdb_shardsvr.fast_path.base import FastPathCommand
+from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
 from psdb_shardsvr.writes import documents
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.write_unit import insert_alone
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.member import Member
 
 _POINTS: Final = frozenset({Binary, Int64, ObjectId, int, str})
 _QUICK: Final = frozenset({"$inc", "$max", "$min", "$mul", "$set", "$unset"})
@@ -63,12 +60,14 @@ def _record(collection: Collection, spec: Any) -> Record | None:
 class Find(FastPathCommand):
     """`find` of a document that is there."""
 
-    counted = "returned"
+    returns = 1
     writes = False
     serves_sharded = True
 
-    def __init__(self, member: Member, known: RequestTemplate, routed: Routed | None) -> None:
-        super().__init__(member, known, routed)
+    def __init__(
+        self, context: FastPathContext, known: RequestTemplate, routed: Routed | None
+    ) -> None:
+        super().__init__(context, known, routed)
         self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": known.ns})
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
@@ -106,11 +105,15 @@ class Insert(FastPathCommand):
         raw = known.statement or known.only_element()
         if raw is None:
             return None
-        engine, session, wall_ms = self.member.engine, _session(known, _ONE), self.wall_ms()
+        engine, session, wall_ms = (
+            self.context.storage.engine,
+            _session(known, _ONE),
+            self.wall_ms(),
+        )
         acknowledge = partial(self.acknowledge, known, _INSERTED)
         document, line = documents.as_it_is(raw) or (None, b"")
         if document is None:
-            raw, document = self.member.preparer.prepare_insert(raw)
+            raw, document = self.context.preparer.prepare_insert(raw)
         elif self.is_unsharded and insert_alone(
             engine.writer,
             engine.clock.next(wall_ms),
@@ -177,7 +180,9 @@ class UpdateOne(FastPathCommand):
         if not self.is_statement:
             result = close_body(b"%b\x03before\0%b\x03after\0%b" % (elements, before, raw))
             elements = b"%b\x03value\0%b" % (_FOUND, raw if wants_new else before)
-        unit = self.member.engine.unit(known.name, collection if self.is_unsharded else None)
+        unit = self.context.storage.engine.unit(
+            known.name, collection if self.is_unsharded else None
+        )
         try:
             unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
             unit.commit_statement(
@@ -219,7 +224,7 @@ _IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
 
 
 def open_fast_path(
-    member: Member, known: RequestTemplate, routed: Routed | None
+    context: FastPathContext, known: RequestTemplate, routed: Routed | None
 ) -> FastPath | None:
     """Return the lane of a precedent; there is none to the server's own collections."""
     if known.db in ("admin", "config", "local") and known.name in _LANES:
@@ -227,4 +232,4 @@ def open_fast_path(
     lane = (_LANES if known.generic.autocommit is None else _IN_TRANSACTIONS).get(known.name)
     if lane is None or not (routed is None or routed.shard is UNSHARDED or lane.serves_sharded):
         return None
-    return lane(member, known, routed).answer
+    return lane(context, known, routed).answer

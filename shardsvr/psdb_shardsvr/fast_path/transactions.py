@@ -23,7 +23,7 @@ _COMMIT_TIME = b"\x11commitTimestamp\0"
 
 def _open(lane: FastPathCommand, lsid: SessionId, number: int) -> SessionTransaction | None:
     """Return a session's transaction if it has this number, goes on, and made no collection."""
-    found = lane.member.transactions.latest.get(lsid)
+    found = lane.context.transactions.latest.get(lsid)
     if found is None or found.number != number or not found.is_open or found.work.made:
         return None
     return found
@@ -40,18 +40,13 @@ class StagedInsert(FastPathCommand):
         """Answer a request; None when it has to take the road."""
         reply = super().answer(known, connection)
         if reply is not None and known.lsid is not None:
-            self.member.transactions.latest[known.lsid].connection = connection
+            self.context.transactions.latest[known.lsid].connection = connection
         return reply
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
         """Stage it, where nothing can stand against it."""
-        member, lsid, number, raw = self.member, known.lsid, known.txn_number, known.statement
-        if (
-            lsid is None
-            or number is None
-            or lsid in member.session_checkout
-            or member.era.end is None
-        ):
+        context, lsid, number, raw = self.context, known.lsid, known.txn_number, known.statement
+        if lsid is None or number is None:
             return None
         document, _ = documents.as_it_is(raw) or (None, None)
         if document is None or collection.busy is not None:
@@ -66,7 +61,7 @@ class StagedInsert(FastPathCommand):
                 return None  # it may have moved here since the snapshot
             transaction.work.insert(collection, raw, document)
             return _ONE
-        transactions, earlier = member.transactions, member.transactions.latest.get(lsid)
+        transactions, earlier = context.transactions, context.transactions.latest.get(lsid)
         if transactions.active(lsid) >= number or (earlier is not None and earlier.is_open):
             return None
         begun = transactions.begin(lsid, number, known.read_concern)
@@ -89,20 +84,16 @@ class Ending(FastPathCommand):
 
     def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
         """Answer a request; None when it has to take the road."""
-        member, lsid, number = self.member, known.lsid, known.txn_number
-        engine, replica_set = member.engine, member.replica_set
-        if (
-            lsid is None
-            or number is None
-            or lsid in member.session_checkout
-            or member.profiler.active
-            or member.fail_points.active
-            or member.settings.any_set
-            or member.fsync_lock.locks
-            or engine.writer.refusal is not None
-            or not (replica_set is None or replica_set.admits(known.db))
-        ):
+        context, lsid, number = self.context, known.lsid, known.txn_number
+        node, engine = context.node, context.storage.engine
+        if lsid is None or number is None or node.fail_points.active:
             return None
+        for is_no_op in self._per_request:
+            if not is_no_op(known):
+                return None
+        for _step, holds in self._per_epoch:  # not cached: each transaction ends the epoch
+            if not holds(known, None):
+                return None
         started, journal = self._now(), engine.journal
         journal.hold(connection.id)
         try:
@@ -113,10 +104,10 @@ class Ending(FastPathCommand):
             journal.release()
         if elements is None:
             return None
-        member.fsync_lock.entered += 1
-        if replica_set is not None or journal.end.index > engine.versions.commit_index:
+        context.fsync_lock.entered += 1
+        if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
             return self._when_committed(known, connection, elements, engine.writer.term)
-        reply = member.success(known.request_id, elements)
+        reply = node.success(known.request_id, elements)
         self._count(known, connection, None, started, reply)
         return reply
 
@@ -127,7 +118,7 @@ class Commit(Ending):
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
         """Commit it."""
         transaction = _open(self, lsid, number)
-        if transaction is None or self.member.transactions.active(lsid) != number:
+        if transaction is None or self.context.transactions.active(lsid) != number:
             return None
         transaction.work.commit(_BY, lsid, number)
         return b""
@@ -139,7 +130,7 @@ class Prepare(Ending):
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
         """Prepare it."""
         transaction = _open(self, lsid, number)
-        if transaction is None or self.member.transactions.active(lsid) != number:
+        if transaction is None or self.context.transactions.active(lsid) != number:
             return None
         at = transaction.work.prepare_now(_BY, lsid, number).at
         return b"\x11prepareTimestamp\0" + at.to_bytes(8, "little")
@@ -150,7 +141,7 @@ class Decide(Ending):
 
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
         """Commit what is prepared."""
-        engine = self.member.engine
+        engine = self.context.storage.engine
         prepared = engine.state.prepared.get(lsid, number)
         if prepared is None or known.elements[:-8] != _COMMIT_TIME:
             return None

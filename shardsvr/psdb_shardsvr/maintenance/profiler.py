@@ -132,7 +132,6 @@ class ProfileWriter:
         """Keep an operation that ended, where its database's level says so.
 
         Args:
-            member: The member that ran it.
             op: The operation.
             micros: How long it took.
             raw: The body of its reply, None without one.

@@ -9,12 +9,16 @@ from typing import Final
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.shard_versions import Routed
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, Settings, default_concern
+from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.waiting import decided
 from psdb_world.hybrid_clock import HybridClock, number_of
@@ -24,7 +28,10 @@ _ON_ADMIN: Final = ("bulkWrite", "renameCollection")
 
 
 class Admissions:
-    """Each method returns None to admit a request, returns an awaitable to delay it, or raises."""
+    """The admissions of a member, each followed by the conditions under which it is a no-op.
+
+    An admission returns None to admit a request, returns an awaitable to delay it, or raises.
+    """
 
     def __init__(
         self,
@@ -34,6 +41,8 @@ class Admissions:
         profiler: Profiler,
         versions: ShardVersionCheck,
         settings: Settings,
+        sections: CriticalSections,
+        epoch: MetadataEpoch,
     ) -> None:
         self._storage = storage
         self._replica_set = replica_set
@@ -41,12 +50,17 @@ class Admissions:
         self._profiler = profiler
         self._versions = versions
         self._settings = settings
+        self._sections = sections
+        self._epoch = epoch
         self.is_replicated = replica_set is not None
 
     def primary(self, request: Request) -> Awaitable[None] | None:
         replica_set = self._replica_set
         assert replica_set is not None
         return None if replica_set.admits(request.db) else replica_set.admit(request)
+
+    def is_stable_primary(self, known: RequestTemplate) -> bool:
+        return self._replica_set is None or self._replica_set.admits(known.db)
 
     def read_time(self, request: Request) -> Awaitable[None] | None:
         concern = request.generic.read_concern
@@ -78,10 +92,20 @@ class Admissions:
         if request.generic.autocommit is None:  # a transaction waits for its view's time
             await decided(self._storage.engine, request, number_of(after))
 
+    def has_read_time(self, known: RequestTemplate) -> bool:
+        """Return whether `afterClusterTime` is committed and no transaction is prepared."""
+        after = known.after
+        return after is None or (
+            self._epoch.end is not None and 0 < after <= self._storage.engine.versions.committed_at
+        )
+
     def profiling(self, request: Request) -> None:
         profiler = self._profiler
         if profiler.active and profiler.level(request.db).level:
             request.op.profiled = True
+
+    def is_unprofiled(self, _known: RequestTemplate) -> bool:
+        return not self._profiler.active
 
     def ownership(self, request: Request) -> Awaitable[None] | None:
         routed = request.message.routed or request.generic.routed
@@ -89,6 +113,12 @@ class Admissions:
         if routed is None or versions.admits(request, routed):
             return None
         return versions.admit(request, routed, request.target)
+
+    def has_no_critical_section(self, _known: RequestTemplate) -> bool:
+        return not self._sections.closed
+
+    def has_version(self, known: RequestTemplate, routed: Routed | None) -> bool:
+        return routed is None or self._versions.mismatch(known.ns, routed) is None
 
     def raw_data(self, request: Request) -> None:
         if not request.generic.raw_data:
@@ -117,10 +147,18 @@ class Admissions:
     def write_block(self, request: Request) -> None:
         check_write_block(self._settings, request)
 
+    def has_no_settings(self, _known: RequestTemplate, _routed: Routed | None) -> bool:
+        """Return whether no default concern, cluster parameter or write block is set."""
+        return not self._settings.any_set
+
     def history(self, _request: Request) -> Awaitable[None] | None:
         """Return what a write has to wait for, seldom anything."""
         seconds = self._storage.engine.versions.pause_seconds
         return asyncio.sleep(seconds) if seconds else None
+
+    def is_unthrottled(self, _known: RequestTemplate) -> bool:
+        versions = self._storage.engine.versions
+        return not (versions.history_ms and versions.pause_seconds)
 
 
 def check_write_block(settings: Settings, request: Request) -> None:

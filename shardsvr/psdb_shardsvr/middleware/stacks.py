@@ -1,12 +1,21 @@
-"""The order of the admissions and middleware, inside and outside transactions."""
+"""The order of the admissions and middleware, and when the fast path may skip each of them.
+
+The fast path waits for the commit itself, so "settle" has work only if the cluster may have a
+default write concern.
+"""
 
 from __future__ import annotations
 
 from psdb_server.arguments.generic import WITH_RAW_DATA
 from psdb_server.dispatch.command import Command
-from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.middleware.admissions import Admissions
+from psdb_shardsvr.middleware.no_op import (
+    DeclaredAdmission,
+    DeclaredMiddleware,
+    DeclaredStack,
+    NoOp,
+)
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.transactions import StatementSteps
 from psdb_shardsvr.middleware.writes import WriteLayers
@@ -51,47 +60,115 @@ def _is_statement(command: Command) -> bool:
 
 def command_stack(
     admissions: Admissions, reads: ReadConcernLayer, writes: WriteLayers
-) -> MiddlewareStack:
+) -> DeclaredStack:
     """Return the stack of commands outside transactions."""
-    primary = (Admission("primary", admissions.primary),) if admissions.is_replicated else ()
-    return MiddlewareStack(
+    unset = NoOp(per_epoch=admissions.has_no_settings)
+    primary = (
+        (
+            DeclaredAdmission(
+                "primary", admissions.primary, no_op=NoOp(admissions.is_stable_primary)
+            ),
+        )
+        if admissions.is_replicated
+        else ()
+    )
+    return DeclaredStack(
         (
             *primary,
-            Admission("history", admissions.history, _takes_fsync_lock),
-            Admission("read time", admissions.read_time),
-            Admission("profiling", admissions.profiling),
-            Admission("ownership", admissions.ownership),
-            Admission("raw data", admissions.raw_data, _takes_raw_data),
-            Admission("defaults", admissions.defaults, _reads_at_levels),
-            Admission("write block", admissions.write_block, _writes),
+            DeclaredAdmission(
+                "history",
+                admissions.history,
+                _takes_fsync_lock,
+                no_op=NoOp(admissions.is_unthrottled),
+            ),
+            DeclaredAdmission(
+                "read time", admissions.read_time, no_op=NoOp(admissions.has_read_time)
+            ),
+            DeclaredAdmission(
+                "profiling", admissions.profiling, no_op=NoOp(admissions.is_unprofiled)
+            ),
+            DeclaredAdmission(
+                "ownership",
+                admissions.ownership,
+                no_op=NoOp(admissions.has_no_critical_section, admissions.has_version),
+            ),
+            DeclaredAdmission(
+                "raw data",
+                admissions.raw_data,
+                _takes_raw_data,
+                no_op=NoOp(because="a template has no rawData"),
+            ),
+            DeclaredAdmission("defaults", admissions.defaults, _reads_at_levels, no_op=unset),
+            DeclaredAdmission("write block", admissions.write_block, _writes, no_op=unset),
         ),
         (
-            Middleware("read concern", reads.at_level, _reads_at_levels),
-            Middleware("settle", writes.settled, _writes),
-            Middleware("fsync lock", writes.under_fsync_lock, _takes_fsync_lock),
-            Middleware("turn", writes.in_turn, _takes_turn),
+            DeclaredMiddleware(
+                "read concern",
+                reads.at_level,
+                _reads_at_levels,
+                no_op=NoOp(because="a template has no level"),
+            ),
+            DeclaredMiddleware("settle", writes.settled, _writes, no_op=unset),
+            DeclaredMiddleware(
+                "fsync lock",
+                writes.under_fsync_lock,
+                _takes_fsync_lock,
+                no_op=NoOp(writes.may_write),
+            ),
+            DeclaredMiddleware(
+                "turn", writes.in_turn, _takes_turn, no_op=NoOp(writes.is_session_free)
+            ),
         ),
     )
 
 
 def transaction_stack(
     admissions: Admissions, steps: StatementSteps, writes: WriteLayers
-) -> MiddlewareStack:
+) -> DeclaredStack:
     """Return the stack of commands that belong to a transaction."""
-    primary = (Admission("primary", steps.require_primary),) if admissions.is_replicated else ()
-    return MiddlewareStack(
+    unset = NoOp(per_epoch=admissions.has_no_settings)
+    primary = (
         (
-            Admission("members", steps.check_member),
+            DeclaredAdmission(
+                "primary", steps.require_primary, no_op=NoOp(admissions.is_stable_primary)
+            ),
+        )
+        if admissions.is_replicated
+        else ()
+    )
+    return DeclaredStack(
+        (
+            DeclaredAdmission(
+                "members", steps.check_member, no_op=NoOp(per_epoch=steps.has_transactions)
+            ),
             *primary,
-            Admission("read time", admissions.read_time),
-            Admission("profiling", admissions.profiling),
-            Admission("ownership", steps.ownership(admissions.ownership), _is_statement),
-            Admission("write block", admissions.write_block, _writes),
+            DeclaredAdmission(
+                "read time", admissions.read_time, no_op=NoOp(admissions.has_read_time)
+            ),
+            DeclaredAdmission(
+                "profiling", admissions.profiling, no_op=NoOp(admissions.is_unprofiled)
+            ),
+            DeclaredAdmission(
+                "ownership",
+                steps.ownership(admissions.ownership),
+                _is_statement,
+                no_op=NoOp(admissions.has_no_critical_section, admissions.has_version),
+            ),
+            DeclaredAdmission("write block", admissions.write_block, _writes, no_op=unset),
         ),
         (
-            Middleware("settle", writes.settled, _commits),
-            Middleware("fsync lock", writes.under_fsync_lock, _takes_lock_in_transactions),
-            Middleware("turn", steps.in_turn, _changes_itself),
-            Middleware("transaction", steps.as_part, _is_statement),
+            DeclaredMiddleware("settle", writes.settled, _commits, no_op=unset),
+            DeclaredMiddleware(
+                "fsync lock",
+                writes.under_fsync_lock,
+                _takes_lock_in_transactions,
+                no_op=NoOp(writes.may_write),
+            ),
+            DeclaredMiddleware(
+                "turn", steps.in_turn, _changes_itself, no_op=NoOp(steps.is_session_free)
+            ),
+            DeclaredMiddleware(
+                "transaction", steps.as_part, _is_statement, no_op=NoOp(steps.has_nothing_prepared)
+            ),
         ),
     )

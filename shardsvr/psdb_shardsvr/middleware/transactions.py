@@ -13,10 +13,13 @@ from __future__ import annotations
 from collections.abc import Awaitable
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.shard_versions import Routed
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import Ask, Run
+from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
@@ -40,6 +43,7 @@ class StatementSteps:
         transactions: Transactions,
         turns: SessionCheckout,
         clock: Clock,
+        epoch: MetadataEpoch,
     ) -> None:
         self._storage = storage
         self._role = role
@@ -48,6 +52,7 @@ class StatementSteps:
         self._transactions = transactions
         self._turns = turns
         self._clock = clock
+        self._epoch = epoch
 
     def require_primary(self, _request: Request) -> None:
         """Raise 10107 where this member is not the primary, which alone has transactions."""
@@ -61,6 +66,9 @@ class StatementSteps:
                 Code.ILLEGAL_OPERATION,
                 "Transaction numbers are only allowed on a replica set member or mongos",
             )
+
+    def has_transactions(self, _known: RequestTemplate, _routed: Routed | None) -> bool:
+        return self._role.is_replicated or self._identity.shard_name is not None
 
     def ownership(self, ask: Ask) -> Ask:
         """Ask whether what a router relies on holds, without waiting for a critical section.
@@ -98,6 +106,9 @@ class StatementSteps:
 
         return in_turn
 
+    def is_session_free(self, known: RequestTemplate) -> bool:
+        return known.lsid not in self._turns
+
     def as_part(self, run: Run) -> Run:
         """Run a statement as a part of its transaction."""
 
@@ -126,3 +137,7 @@ class StatementSteps:
             return reply
 
         return part
+
+    def has_nothing_prepared(self, _known: RequestTemplate) -> bool:
+        """Return whether a statement cannot have to wait for a prepared transaction."""
+        return self._epoch.end is not None

@@ -10,9 +10,12 @@ from psdb_base.values import Document
 from psdb_server.arguments.write_concerns import parse_write_concern
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
+from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import Settings, default_concern
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
+from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.middleware.admissions import check_write_block
 from psdb_shardsvr.replication import replicated_writes
@@ -22,7 +25,7 @@ from psdb_shardsvr.transactions.waiting import take_turn
 
 
 class WriteLayers:
-    """Each public method but `write_through` wraps a handler in one layer."""
+    """The layers around a write, each followed by the condition under which it is a no-op."""
 
     def __init__(
         self,
@@ -31,12 +34,16 @@ class WriteLayers:
         settings: Settings,
         fsync_lock: FsyncLock,
         turns: SessionCheckout,
+        admission: WriteAdmission,
+        epoch: MetadataEpoch,
     ) -> None:
         self._storage = storage
         self._replica_set = replica_set
         self._settings = settings
         self._fsync_lock = fsync_lock
         self._turns = turns
+        self._admission = admission
+        self._epoch = epoch
 
     def settled(self, run: Run) -> Run:
         replica_set = self._replica_set
@@ -73,6 +80,9 @@ class WriteLayers:
 
         return entered
 
+    def may_write(self, _known: RequestTemplate) -> bool:
+        return self._admission.may_start()
+
     def in_turn(self, run: Run) -> Run:
         turns = self._turns
 
@@ -90,6 +100,12 @@ class WriteLayers:
             return run(request) if request.generic.txn_number is None else in_turn(request)
 
         return write
+
+    def is_session_free(self, known: RequestTemplate) -> bool:
+        """Return whether a write need not wait for its session or for a prepared transaction."""
+        return known.txn_number is None or (
+            known.lsid not in self._turns and self._epoch.end is not None
+        )
 
     async def write_through(
         self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]

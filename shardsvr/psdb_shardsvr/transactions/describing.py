@@ -21,7 +21,6 @@ def fields(clock: Clock, transaction: SessionTransaction, running_seconds: float
     """Return the field `transaction` of a row.
 
     Args:
-        member: Whose it is.
         transaction: The transaction.
         running_seconds: For how long its command has been running, if one is.
 

@@ -134,7 +134,6 @@ class DocumentPreparer:
         """Check a document to be inserted and give it its `_id` in front.
 
         Args:
-            member: Gives `_id` and time.
             raw: The document.
             fills: Empty timestamps stand for now.
 

@@ -17,13 +17,14 @@ from msgspec import Struct
 
 from psdb_base.values import Document
 from psdb_query.bounds.geo import span_interval
+from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds
-from psdb_query.bounds.ranges import key_ranges
+from psdb_query.bounds.ranges import Column, key_ranges
 from psdb_query.geo import cells, grid, sphere
 from psdb_query.geo.regions import NearPoint
-from psdb_shardsvr.planning.indexes import Access
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
 from psdb_store.indexes.geo import check_in_grid
+from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
@@ -32,6 +33,19 @@ SPLIT_THRESHOLD: Final = 16
 """A cell with more index entries than this is subdivided."""
 _SCAN_KEYS: Final = 256
 """The batch size for entries that cannot be subdivided: one location, or shapes of one size."""
+
+
+class BoundedIndex(Protocol):
+    """An index with the bounds of a query; `psdb_shardsvr.planning.indexes.Access` is one."""
+
+    @property
+    def index(self) -> Index: ...
+
+    @property
+    def bounds(self) -> IndexBounds: ...
+
+    @property
+    def columns(self) -> tuple[Column, ...]: ...
 
 
 class Space(Protocol):
@@ -130,7 +144,7 @@ class Target(Struct, frozen=True):
         distance: Computes a document's distance, or None if it has no geometry in that range.
     """
 
-    access: Access
+    access: BoundedIndex
     field: int
     space: Space
     min_distance: float

@@ -1,0 +1,33 @@
+"""Accounting of finished requests, shared by the general path and the fast path."""
+
+from __future__ import annotations
+
+from psdb_server.diagnostics.counters import Counters
+from psdb_shardsvr.maintenance.usage import Usage
+from psdb_store.records.collection import Collection
+
+
+def account(
+    counters: Counters,
+    collection: Collection | None,
+    name: str,
+    micros: int,
+    keys: int,
+    docs: int,
+    returned: int | None,
+) -> None:
+    """Add a finished command to the counters of `serverStatus` and `top`.
+
+    Args:
+        keys, docs: The number of index keys and documents that it examined.
+        returned: The number of documents in its reply.
+
+    """
+    if returned:
+        counters.documents["returned"] += returned
+    counters.keys += keys
+    counters.docs += docs
+    if collection is not None:
+        if collection.usage is None:
+            collection.usage = Usage()
+        collection.usage.add(name, micros)
