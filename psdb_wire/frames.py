@@ -86,6 +86,8 @@ class Message(Struct):
     """The generic arguments, cached once a node in this process has validated them."""
     own: dict[str, Any] | None = None
     """Fields that a server set in the decoded body, which override those in the encoded one."""
+    grants: Any = None
+    """What the request was authorized for. Over a socket it is sent in the body instead."""
     internal: bool = False
     """Whether an in-process router, not the connection's client, created the message."""
 

@@ -1,136 +1,118 @@
-"""What PSDB reads in an X.509 certificate: whose it is, who vouches for it, until when it is good.
+"""X.509 certificates: subject, issuer and expiry, and distinguished names in MongoDB's format.
 
-Python's `ssl` tells it of the other side's certificate only, and only of one that it has checked. A
-name is written as MongoDB writes it, which is the name of the user in `$external` (RFC 2253, the
-last part first): `CN=ada,OU=staff,O=Example`.
+The name of a user in `$external` is the subject of the certificate as OpenSSL prints it with
+`-nameopt RFC2253`, for example `CN=ada,OU=staff,O=Example`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from datetime import UTC, datetime
-from typing import Final, NamedTuple, TypeAlias
+import warnings
+from datetime import datetime
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+if TYPE_CHECKING:
+    from cryptography import x509
 
 Subject: TypeAlias = list[list[tuple[str, str]]]
-"""The parts of a name as the certificate has them; most have one attribute."""
-
+"""The relative distinguished names in certificate order, each a list of (attribute, value)."""
 _SHORT_NAMES: Final = {
     "0.9.2342.19200300.100.1.1": "UID",
+    "0.9.2342.19200300.100.1.3": "mail",
     "0.9.2342.19200300.100.1.25": "DC",
     "1.2.840.113549.1.9.1": "emailAddress",
+    "1.2.840.113549.1.9.2": "unstructuredName",
+    "1.3.6.1.4.1.311.60.2.1.1": "jurisdictionL",
+    "1.3.6.1.4.1.311.60.2.1.2": "jurisdictionST",
+    "1.3.6.1.4.1.311.60.2.1.3": "jurisdictionC",
     "2.5.4.3": "CN",
+    "2.5.4.4": "SN",
+    "2.5.4.5": "serialNumber",
     "2.5.4.6": "C",
     "2.5.4.7": "L",
     "2.5.4.8": "ST",
-    "2.5.4.9": "STREET",
+    "2.5.4.9": "street",
     "2.5.4.10": "O",
     "2.5.4.11": "OU",
+    "2.5.4.12": "title",
+    "2.5.4.13": "description",
+    "2.5.4.15": "businessCategory",
+    "2.5.4.16": "postalAddress",
+    "2.5.4.17": "postalCode",
+    "2.5.4.18": "postOfficeBox",
+    "2.5.4.20": "telephoneNumber",
+    "2.5.4.41": "name",
+    "2.5.4.42": "GN",
+    "2.5.4.43": "initials",
+    "2.5.4.44": "generationQualifier",
+    "2.5.4.46": "dnQualifier",
+    "2.5.4.65": "pseudonym",
+    "2.5.4.72": "role",
+    "2.5.4.97": "organizationIdentifier",
 }
-_ENCODINGS: Final = {20: "latin-1", 28: "utf-32-be", 30: "utf-16-be"}
-"""Of the kinds of text that are not UTF-8 or a part of it."""
-_UTC_TIME: Final = 23
-_VERSION: Final = 0xA0
+"""OpenSSL's names of attributes. RFC 4514, which `cryptography` follows, names only nine."""
 _ESCAPED: Final = frozenset(',+"\\<>;')
-_MEMBER: Final = frozenset({"DC", "O", "OU"})
+_MEMBERSHIP_ATTRIBUTES: Final = frozenset({"DC", "O", "OU"})
 
 
 class Certificate(NamedTuple):
-    """Parts of a certificate.
-
-    Attributes:
-        subject: Whose it is.
-        issuer: Who vouches for it.
-        expires: When it ends.
-
-    """
-
     subject: Subject
     issuer: Subject
     expires: datetime
 
 
 def read_certificate(der: bytes) -> Certificate:
-    """Read a certificate in its binary form; ValueError for what is none."""
-    try:
-        ((_, whole),) = _parts(der)
-        (_, signed), *_rest = _parts(whole)
-        fields = [part for part in _parts(signed) if part[0] != _VERSION]
-        _number, _algorithm, (_, issuer), (_, validity), (_, subject), *_others = fields
-        _begins, ends = _parts(validity)
-        return Certificate(_subject(subject), _subject(issuer), _time(*ends))
-    except (IndexError, UnicodeDecodeError) as error:
-        raise ValueError("this is no certificate") from error
+    """Parse a certificate in DER form. Raises ValueError if it is malformed."""
+    from cryptography import x509  # Only servers with TLS pay for this import.
+
+    # The library warns of certificates that OpenSSL has accepted, such as one with serial number 0.
+    with warnings.catch_warnings(action="ignore"):
+        try:
+            parsed = x509.load_der_x509_certificate(der)
+            subject, issuer = _subject(parsed.subject), _subject(parsed.issuer)
+        except (x509.InvalidVersion, KeyError, TypeError) as error:
+            raise ValueError(f"invalid certificate: {error}") from error
+    return Certificate(subject, issuer, parsed.not_valid_after_utc)
 
 
-def _parts(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Cut DER into the tags and contents of its values."""
-    at = 0
-    while at < len(data):
-        tag, size = data[at], data[at + 1]
-        at += 2
-        if size & 0x80:
-            length = size & 0x7F
-            size = int.from_bytes(data[at : at + length])
-            at += length
-        if at + size > len(data):
-            raise ValueError("a value ends beyond the certificate")
-        yield tag, data[at : at + size]
-        at += size
+def read_name(text: str) -> Subject:
+    """Parse the result of `name_of`. Raises ValueError if it is not a distinguished name."""
+    from cryptography import x509
+
+    known = {name: x509.ObjectIdentifier(oid) for oid, name in _SHORT_NAMES.items()}
+    return _subject(x509.Name.from_rfc4514_string(text, known))
 
 
-def _subject(data: bytes) -> Subject:
-    found: Subject = []
-    for _, part in _parts(data):
-        attributes = []
-        for _, attribute in _parts(part):
-            (_, identifier), (kind, text) = _parts(attribute)
-            name = _identifier(identifier)
-            attributes.append(
-                (_SHORT_NAMES.get(name, name), text.decode(_ENCODINGS.get(kind, "utf-8")))
-            )
-        found.append(attributes)
-    return found
+def _subject(name: x509.Name) -> Subject:
+    def pair(attribute: x509.NameAttribute[str | bytes]) -> tuple[str, str]:
+        oid, value = attribute.oid.dotted_string, attribute.value
+        return _SHORT_NAMES.get(oid, oid), value if isinstance(value, str) else f"#{value.hex()}"
 
-
-def _identifier(data: bytes) -> str:
-    """Return an object identifier as its numbers."""
-    numbers, value = [data[0] // 40, data[0] % 40], 0
-    for byte in data[1:]:
-        value = value << 7 | byte & 0x7F
-        if not byte & 0x80:
-            numbers.append(value)
-            value = 0
-    return ".".join(map(str, numbers))
-
-
-def _time(kind: int, data: bytes) -> datetime:
-    text = data.decode()
-    if kind == _UTC_TIME:  # two digits of the year: 1950 to 2049
-        text = ("19" if text[0] >= "5" else "20") + text
-    return datetime.strptime(text, "%Y%m%d%H%M%SZ").replace(tzinfo=UTC)
+    return [list(map(pair, part)) for part in name.rdns]
 
 
 def name_of(subject: Subject) -> str:
-    """Write a name as one text."""
+    """Format a distinguished name. OpenSSL reverses the attributes within each part as well."""
     return ",".join(
-        "+".join(f"{name}={_escaped(value)}" for name, value in part) for part in reversed(subject)
+        "+".join(f"{name}={_escaped(value)}" for name, value in reversed(part))
+        for part in reversed(subject)
     )
 
 
 def _escaped(value: str) -> str:
-    found = "".join(
-        character
-        if character < "\x80" and character not in _ESCAPED
-        else f"\\{character}"
-        if character < "\x80"
-        else "".join(f"\\{byte:02X}" for byte in character.encode())
-        for character in value
-    )
+    escaped = "".join(map(_escaped_character, value))
     if value.endswith(" "):
-        found = f"{found[:-1]}\\ "
-    return f"\\{found}" if value.startswith((" ", "#")) and value != " " else found
+        escaped = f"{escaped[:-1]}\\ "
+    return f"\\{escaped}" if value.startswith((" ", "#")) and value != " " else escaped
+
+
+def _escaped_character(character: str) -> str:
+    if character in _ESCAPED:
+        return f"\\{character}"
+    if " " <= character <= "~":
+        return character
+    return "".join(f"\\{byte:02X}" for byte in character.encode())
 
 
 def membership(subject: Subject) -> frozenset[tuple[str, str]]:
-    """Return the organisation in a name: certificates that agree in it are of one cluster."""
-    return frozenset(pair for part in subject for pair in part if pair[0] in _MEMBER)
+    """Return the attributes in which the certificates of one cluster's servers agree."""
+    return frozenset(pair for part in subject for pair in part if pair[0] in _MEMBERSHIP_ATTRIBUTES)

@@ -13,7 +13,7 @@ from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.model import SUB_PIPELINE_DEPTH_MAX, Stage, StageContext, Transform
 from psdb_query.stages.pipeline import Pipeline, needed_paths
-from psdb_query.stages.table import STAGES, find_stage
+from psdb_query.stages.table import STAGES, find_stage, stage_name
 
 _PLACE_ERRORS: Final = {
     "$facet": (40600, "{name} is not allowed to be used within a $facet stage"),
@@ -108,11 +108,8 @@ def _elements(spec: Any) -> list[Document]:
 
 
 def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
-    if len(element) != 1:
-        raise MongoError(
-            40323, "A pipeline stage specification object must contain exactly one field."
-        )
-    ((name, spec),) = element.items()
+    name = stage_name(element)
+    spec = element[name]
     row = find_stage(name)
     if context.expressions.api_strict and not row.api_v1:
         raise MongoError(

@@ -26,6 +26,7 @@ from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
 from psdb_query import steps
 from psdb_server.auth.accounts import Accounts
+from psdb_server.auth.held_grants import HeldGrants
 from psdb_server.auth.time_proofs import TimeProofs
 from psdb_server.diagnostics import verbosity
 from psdb_server.dispatch import exhaust, replies, templates
@@ -40,7 +41,7 @@ from psdb_server.dispatch.command import (
 from psdb_server.dispatch.error_labels import ORDERED_CHANGE_CODES, STATE_CHANGE_CODES, labelled
 from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation, Operations
-from psdb_server.dispatch.parsing import KnownBodies, parse
+from psdb_server.dispatch.parsing import parse
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.failpoints import fail_command
 from psdb_server.failpoints.registry import FailPoints
@@ -136,7 +137,7 @@ class Node:
         self.proofs = TimeProofs(world)
         self._login_secret = b""
         self.refusals_logged_again = 0.0
-        self._known = KnownBodies()
+        self.held_grants = HeldGrants()
         self._tasks: list[asyncio.Task[None]] = []
         self.compose(MiddlewareStack())
 
@@ -208,6 +209,7 @@ class Node:
     async def reap(self) -> None:
         """End idle cursors and sessions; a role adds what it keeps."""
         await self.cursors.expire(self.parameters["cursorTimeoutMillis"] / 1000)
+        self.held_grants.forget_closed_cursors(self.session_of)
         for lsid in self.sessions.expired():
             await self.end_session(lsid)
 
@@ -217,6 +219,7 @@ class Node:
     async def end_session(self, lsid: SessionId) -> None:
         """Kill what a session still has open and forget it."""
         self.sessions.end(lsid)
+        self.held_grants.forget_session(lsid)
         await self.cursors.kill_session(lsid)
 
     # -- one message ------------------------------------------------------------------------
@@ -260,7 +263,7 @@ class Node:
         body = message.decoded
         if body is None:
             try:
-                message.decoded = body = self._known.decode(message, connection.account)
+                message.decoded = body = bson_codec.decode(message.body)
             except MongoError as error:
                 return self.error_message(error, message)
         if message.flags & EXHAUST_ALLOWED and next(iter(body), "") == "getMore":
@@ -279,7 +282,7 @@ class Node:
 
         async def next_batch() -> bytes:
             answer = self._answer_or_fail if self.fail_points.active else self.answer
-            reply = await answer(connection, message, body)
+            reply = await answer(connection, message, message.decoded or body)
             if reply is None:
                 return b""  # a fail point closed the connection
             assert type(reply) is bytes
@@ -303,7 +306,7 @@ class Node:
     async def answer(
         self, connection: Connection, message: Message, body: Document
     ) -> bytes | Stream | None:
-        """Take a command whose body is decoded down the road; see `psdb_server.dispatch.middleware`."""
+        """Parse, authorize and run a decoded command; see `psdb_server.dispatch.middleware`."""
         op: Operation | None = None
         raw: bytes | None = None
         failure: Exception | None = None

@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.certificates import Certificate, membership, read_certificate
+from psdb_base.certificates import Certificate, Subject, membership, read_certificate
 
 MODES: Final = ("disabled", "allowTLS", "preferTLS", "requireTLS")
 MEMBERSHIP: Final = ("keyFile", "sendKeyFile", "sendX509", "x509")
@@ -129,10 +129,10 @@ class Tls:
         """Whether other servers may log in by theirs."""
         return self.options.membership != "keyFile"
 
-    def is_member(self, certificate: Certificate) -> bool:
+    def is_member(self, subject: Subject) -> bool:
         """Tell whether a certificate is of a server of the same cluster."""
         own = membership(self.certificate.subject)
-        return bool(own) and membership(certificate.subject) == own
+        return bool(own) and membership(subject) == own
 
 
 def peer_certificate(transport: Any) -> Certificate | None:
@@ -141,7 +141,10 @@ def peer_certificate(transport: Any) -> Certificate | None:
     if connection is None or connection.context.verify_mode is ssl.CERT_NONE:
         return None
     der = connection.getpeercert(binary_form=True)
-    return None if der is None else read_certificate(der)
+    try:
+        return None if der is None else read_certificate(der)
+    except ValueError:  # OpenSSL is more lenient. The client can still use a password.
+        return None
 
 
 def _certificate(path: str) -> Certificate:

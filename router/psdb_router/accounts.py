@@ -10,7 +10,7 @@ from typing import Final
 
 from psdb_base.values import Document
 from psdb_router.servers.shards import Shard
-from psdb_server.auth.accounts import Account, Granted, Name, names_in
+from psdb_server.auth.accounts import Account, EffectiveRoles, Name, names_in
 from psdb_server.auth.role_documents import read_privileges
 from psdb_server.parameters import Parameters
 from psdb_world.ports import Clock
@@ -46,12 +46,12 @@ class RoutedAccounts:
         found = await self._info(name, showPrivileges=True)
         if found is None:
             return None
-        granted = Granted(
+        effective = EffectiveRoles(
             [Name(row["db"], row["role"]) for row in found["inheritedRoles"]],
             read_privileges(found["inheritedPrivileges"]),
             found["inheritedAuthenticationRestrictions"],
         )
-        return Account(name, names_in(found), granted, basis)
+        return Account(name, names_in(found), effective, found.get("userId"), basis)
 
     def is_current(self, account: Account) -> bool:
         """Tell whether nothing is known to have changed that an account rests on."""

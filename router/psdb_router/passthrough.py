@@ -36,7 +36,6 @@ _ALL: Final = frozenset({"getMore", "read", "write"})
 _INTERNAL: Final = frozenset({"internal"})
 """Internal commands get no Stable API arguments, because they are in no API version."""
 _REQUEST_KINDS: Final = {
-    "$audit": _ALL,
     "$clusterTime": _ALL | _INTERNAL,
     "$readPreference": _READ,
     "apiDeprecationErrors": _ALL,
@@ -101,6 +100,7 @@ class Passthrough:
 
     def attach(self, op: Operation) -> None:
         """Continue under another operation: the getMore that now reads from the cursor."""
+        op.grants = self.op.grants  # Stages open collections as they run.
         self.op = op
         if op.connection is not None:
             self.connection = op.connection
@@ -178,6 +178,7 @@ class Passthrough:
             list(sequences),
             decoded=command,
             routed=routed,
+            grants=self.op.grants,
             internal=True,
         )
         transaction: RoutedTransaction | None = self.op.transaction

@@ -154,7 +154,7 @@ class Member(Node):
             self.sharding, self.storage, self.replication, self.identity
         )
         self.collections = CollectionAccess(
-            self.storage, self.catalog, self.parameters, self.versions.check_past
+            self.storage, self.catalog, self.parameters, self.versions.check_past, world.log
         )
         self.coordinators = PrimaryOnlyService(
             self.storage, self.catalog, self.operations, world, log, self.tasks

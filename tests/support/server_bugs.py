@@ -12,9 +12,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 _BUG = re.compile(
-    rb'.*"id":(?:20883|23000),.*|(?:Task exception was never retrieved|Traceback \(most recent).*'
+    rb'.*"id":(?:20436|20883|23000),.*'
+    rb"|(?:Task exception was never retrieved|Traceback \(most recent).*"
 )
-"""Matches a handler's internal error, an unretrieved task exception, or a traceback."""
+"""Matches an internal error, a missing grant, an unretrieved exception, or a traceback."""
 _SHOWN_BYTES = 4000
 
 

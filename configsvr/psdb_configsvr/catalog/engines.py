@@ -8,12 +8,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
-from psdb_server.auth.client_login import client_host
+from psdb_server.auth.client_login import LOGINS, client_host
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_wire.connectors import Peer, addresses
 
-LOGINS: Final = "system.shardLogins"
-"""No built-in role but those for everything reads a `system.` collection."""
 _NAMES: Final = {"ferretdb": "FerretDB", "ferretdbVersion": "FerretDB", "psdb": "PSDB"}
 """By a field of `buildInfo`."""
 RETURNED: Final = "returnedDatabases"

@@ -9,9 +9,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog.chunks import Map, is_sharded
 from psdb_configsvr.catalog.context import ClusterContext
-from psdb_configsvr.catalog.engines import LOGINS
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.shards.participants import shard_row
+from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_world.hybrid_clock import number_of
 

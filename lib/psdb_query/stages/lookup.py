@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
-from psdb_query.stages.foreign import check_documents_source, parse_error, parse_from
+from psdb_query.stages.foreign import lookup_source, parse_error
 from psdb_query.stages.lookup_plans import Join, plan_join
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import (
@@ -239,15 +238,7 @@ class LookupStage(Stage):
 
 
 def _parse_lookup(spec: Any, context: StageContext) -> list[Stage]:
-    if type(spec) is not dict:
-        raise parse_error("the $lookup specification must be an Object")
-    collection, database = "", context.database
-    if type(spec.get("pipeline", [])) is not list:
-        raise MongoError(Code.TYPE_MISMATCH, "'pipeline' option must be specified as an array")
-    if "from" in spec:
-        database, collection = parse_from(spec["from"], context.database)
-    else:
-        check_documents_source("$lookup", spec)
+    database, collection, _ = lookup_source(spec, context.database)
     spec = read_object("$lookup", spec, _FIELDS, ("as",))
     return [_build(spec, database, collection, context)]
 

@@ -9,15 +9,15 @@ from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
-from psdb_base.namespaces import check_new_namespace, is_database_name
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, split_path
+from psdb_query.stages.foreign import output_namespace
 from psdb_query.stages.lookup import compile_let
 from psdb_query.stages.model import EVERYTHING, Run, Stage, StageContext
 from psdb_query.stages.ports import Batch, MergePorts
-from psdb_query.stages.specs import check_object, read_object
+from psdb_query.stages.specs import check_object, without_nulls
 
 
 class OutTarget(Struct, frozen=True):
@@ -236,18 +236,13 @@ class MergeStage(Stage):
 
 
 def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
+    database, collection = output_namespace("$out", spec, context.database)
     if type(spec) is str:
-        return [OutStage(spec, OutTarget(*_validate_target(context.database, spec, "$out")))]
-    if type(spec) is not dict:
-        raise MongoError(
-            16990, f"$out only supports a string or object argument, but found {type_name(spec)}"
-        )
-    fields = {"db": ("string",), "coll": ("string",), "timeseries": ("object",)}
-    spec = _without_nulls(spec, *fields)
-    check_object("$out", spec, fields, ("coll", "db"))
+        return [OutStage(spec, OutTarget(database, collection))]
+    spec = without_nulls(spec)
     series = spec.get("timeseries")
     if series is not None:
-        series = _without_nulls(series)
+        series = without_nulls(series)
         check_object(
             "$out.timeseries",
             series,
@@ -260,47 +255,7 @@ def _parse_out(spec: Any, context: StageContext) -> list[Stage]:
             },
             ("timeField",),
         )
-    return [OutStage(spec, OutTarget(*_validate_target(spec["db"], spec["coll"], "$out"), series))]
-
-
-def _without_nulls(spec: Document, *names: str) -> Document:
-    """Drop null options, which count as not specified. `names` restricts this to some options."""
-    return {
-        name: value
-        for name, value in spec.items()
-        if value is not None or (names and name not in names)
-    }
-
-
-def _validate_target(database: str, collection: str, stage: str) -> tuple[str, str]:
-    """Validate and return the target's database and collection names."""
-    if (
-        not is_database_name(database)
-        or not collection
-        or "\0" in collection
-        or collection.startswith(".")
-    ):
-        raise MongoError(
-            Code.INVALID_NAMESPACE,
-            f"Invalid {stage} target namespace: '{database[:100]}.{collection[:200]}'",
-        )
-    special, internal = _FORBIDDEN_TARGET_CODES[stage]
-    if database in ("admin", "config", "local"):
-        raise MongoError(internal, f"Cannot {stage} to internal database: {database}")
-    if collection.startswith("system."):
-        raise MongoError(special, f"Cannot {stage} to special collection: {collection}")
-    if stage == "$out":
-        try:
-            check_new_namespace(database, collection)
-        except MongoError as error:
-            raise MongoError(
-                Code.ILLEGAL_OPERATION, f"error with target namespace: {error.message}"
-            ) from error
-    return database, collection
-
-
-_FORBIDDEN_TARGET_CODES: Final = {"$merge": (31319, 31320), "$out": (17385, 31321)}
-"""The error codes for a system collection and for an internal database as the target."""
+    return [OutStage(spec, OutTarget(database, collection, series))]
 
 
 _WHEN_MATCHED: Final = ("fail", "keepExisting", "merge", "replace")
@@ -316,20 +271,8 @@ _COMBINATIONS: Final = {
 
 
 def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
-    if type(spec) is str:
-        _validate_target(context.database, spec, "$merge")
-        spec = {"into": spec}
-    elif type(spec) is not dict:
-        raise MongoError(
-            Code.TYPE_MISMATCH,
-            f"$merge requires a string or object argument, but found {type_name(spec)}",
-        )
-    spec = _without_nulls(spec, "let", "whenNotMatched")
-    fields: dict[str, tuple[str, ...]] = {
-        "into": (), "let": ("object",), "on": (), "whenMatched": (), "whenNotMatched": ("string",),
-    }  # fmt: skip
-    check_object("$merge", spec, fields, ("into",))
-    database, collection = _into(spec["into"], context.database)
+    database, collection = output_namespace("$merge", spec, context.database)
+    spec = {"into": spec} if type(spec) is str else without_nulls(spec, "let", "whenNotMatched")
     on = _on(spec["on"]) if "on" in spec else None
     matched, pipeline = _when_matched(spec.get("whenMatched", "merge"))
     not_matched = spec.get("whenNotMatched", "insert")
@@ -366,26 +309,6 @@ def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
         context.expressions.collation,
     )
     return [MergeStage(spec, target)]
-
-
-def _into(value: Any, database: str) -> tuple[str, str]:
-    if type(value) is str:
-        if not value:
-            raise MongoError(5786800, "Invalid $merge target namespace: 'into' must not be empty")
-        return _validate_target(database, value, "$merge")
-    if type(value) is not dict:
-        raise MongoError(
-            51178,
-            "$merge 'into' field  must be either a string or an object, but found "
-            f"{type_name(value)}",
-        )
-    value = read_object("into", value, {"coll": ("string",), "db": ("string",)})
-    if not value.get("coll"):
-        raise MongoError(
-            5786801,
-            "$merge 'into' field must specify a 'coll' that is not empty, null or undefined",
-        )
-    return _validate_target(value.get("db") or database, value["coll"], "$merge")
 
 
 def _on(value: Any) -> tuple[str, ...]:

@@ -66,3 +66,12 @@ def check_strings(field: str, values: Any) -> list[str]:
         if type(value) is not str and value is not None:
             raise wrong_type(f"{field}.{at}", value, ("string",))
     return [value for value in values if value is not None]
+
+
+def without_nulls(spec: Document, *names: str) -> Document:
+    """Drop null options, which count as not specified. `names` restricts this to some options."""
+    return {
+        name: value
+        for name, value in spec.items()
+        if value is not None or (names and name not in names)
+    }

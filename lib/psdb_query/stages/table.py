@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
 
 SEARCH_MISSING: Final = (
     31082,
@@ -172,6 +173,15 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$unwind": StageDefinition("unwind"),
     "$vectorSearch": _absent(SEARCH_MISSING),
 }  # fmt: skip
+
+
+def stage_name(element: Document) -> str:
+    """Return the name of the stage that an element of a pipeline specifies."""
+    if len(element) != 1:
+        raise MongoError(
+            40323, "A pipeline stage specification object must contain exactly one field."
+        )
+    return next(iter(element))
 
 
 def find_stage(name: str) -> StageDefinition:

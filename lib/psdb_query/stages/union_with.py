@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_query.describe import type_name
-from psdb_query.stages.foreign import check_documents_source, check_source, parse_error
+from psdb_query.stages.foreign import union_source
 from psdb_query.stages.model import (
     EVERYTHING,
     REPLACED,
@@ -21,7 +19,6 @@ from psdb_query.stages.model import (
 )
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.specs import read_object
 
 
 class UnionWithStage(Stage):
@@ -67,23 +64,7 @@ class UnionWithStage(Stage):
 
 
 def _parse_union_with(spec: Any, context: StageContext) -> list[Stage]:
-    if type(spec) is str:
-        check_source(context.database, spec, "$unionWith")
-        collection, pipeline = spec, []
-    elif type(spec) is dict:
-        if spec.get("pipeline", []) is None:
-            raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")
-        given = read_object("$unionWith", spec, {"coll": ("string",), "pipeline": ("array",)})
-        collection, pipeline = given.get("coll", ""), given.get("pipeline", [])
-        if "coll" in given:
-            check_source(context.database, collection, "$unionWith")
-        else:
-            check_documents_source("$unionWith", spec)
-    else:
-        raise parse_error(
-            "the $unionWith stage specification must be an object or string, but found "
-            f"{type_name(spec)}"
-        )
+    _, collection, pipeline = union_source(spec, context.database)
     compiled = context.compile(
         pipeline,
         context.expressions,

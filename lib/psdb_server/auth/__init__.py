@@ -1,1 +1,1 @@
-"""Users: who they are, what their roles let them do, and how they prove it."""
+"""Authentication and authorization: users, roles, privileges and the checks that enforce them."""

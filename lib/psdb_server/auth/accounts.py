@@ -56,7 +56,19 @@ def read_name(value: Any, field: str, db: str) -> Name:
     )
 
 
-def role_rows(names: Iterable[Name]) -> list[Document]:
+def requested_names(target: Any, field: str, db: str) -> list[Name] | None:
+    """Return the names that `usersInfo` or `rolesInfo` asks for, or None for all.
+
+    None stands for all databases if `target` is a document, and for `db` otherwise.
+    """
+    if type(target) is list:
+        return [read_name(item, field, db) for item in target]
+    if type(target) is str or (type(target) is dict and "forAllDBs" not in target):
+        return [read_name(target, field, db)]
+    return None
+
+
+def role_documents(names: Iterable[Name]) -> list[Document]:
     """Return names of roles as documents hold them."""
     return [{"role": name, "db": db} for db, name in names]
 
@@ -66,7 +78,7 @@ def names_in(document: Document) -> list[Name]:
     return [Name(row["db"], row["role"]) for row in document.get("roles", ())]
 
 
-class Granted(NamedTuple):
+class EffectiveRoles(NamedTuple):
     """What roles come to: all of them, what they allow, from where one may log in."""
 
     roles: list[Name]
@@ -74,7 +86,7 @@ class Granted(NamedTuple):
     restrictions: list[Any]
 
 
-def granted(roles: Iterable[Name], lookup: Lookup) -> Granted:
+def effective_roles(roles: Iterable[Name], lookup: Lookup) -> EffectiveRoles:
     """Follow roles to all that they have; those that do not exist give nothing."""
     found: dict[Name, None] = {}
     parts: list[Privileges] = []
@@ -95,7 +107,7 @@ def granted(roles: Iterable[Name], lookup: Lookup) -> Granted:
             parts.append(read_privileges(document.get("privileges", [])))
             restrictions.append(document.get("authenticationRestrictions") or [])
             left += names_in(document)
-    return Granted(sorted(found), merge(parts), restrictions)
+    return EffectiveRoles(sorted(found), merge(parts), restrictions)
 
 
 class Account(Struct, frozen=True):
@@ -104,14 +116,16 @@ class Account(Struct, frozen=True):
     Attributes:
         name: Who.
         roles: Those that the user's document names.
-        granted: What they come to.
+        effective: Those roles with all that they inherit.
+        user_id: The `userId`, which distinguishes the user from an earlier one of the same name.
         basis: What this rests on, for whoever made it.
 
     """
 
     name: Name
     roles: list[Name]
-    granted: Granted
+    effective: EffectiveRoles
+    user_id: Any = None
     basis: Any = None
 
     @property
@@ -120,7 +134,7 @@ class Account(Struct, frozen=True):
         return digest_of(self.name.name, self.name.db)
 
     @property
-    def shown(self) -> Document:
+    def user_document(self) -> Document:
         """The user as rows of operations show it."""
         return {"user": self.name.name, "db": self.name.db}
 

@@ -1,115 +1,161 @@
-"""Who may run what: the road's step between `session` and `admit`.
+"""Authorization: the check that every command passes between parsing and admission.
 
-Commands between servers are for servers, always. Of users a node asks only with `--auth`: then a
-command needs the privileges that `psdb_server.auth.privileges` lists for it, and one that is not listed
-there is refused. What a server of the cluster sends has been asked for where it came in.
+Internal commands are reserved for servers of the cluster, with or without `--auth`. With `--auth`,
+the command's rule (`psdb_server.auth.rule_table`) demands privileges of the user, and the operation
+receives them as its grants (`psdb_server.auth.grants`). A request from another server was
+authorized by the server that the user is connected to.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable, Coroutine
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from msgspec.structs import replace
-
-from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_query.describe import text_of
-from psdb_server.auth.accounts import Account
-from psdb_server.auth.privileges import INTERNAL, NOTHING
-from psdb_server.auth.requirements import requirements
-from psdb_server.auth.resources import CLUSTER, Privileges, allows
-from psdb_server.auth.secrets import without_secrets
-from psdb_server.dispatch.command import Command, Request
-from psdb_wire.frames import build_op_msg
+from psdb_server.auth.accounts import EXTERNAL, Account, EffectiveRoles, Name
+from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER
+from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
+from psdb_server.dispatch.command import Command, RawReply, Request
+from psdb_server.dispatch.replies import read_cursor
+from psdb_wire.frames import BODY_AT
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_server.node import Node
     from psdb_wire.connection import Connection
 
-_FIRST_USER: Final = frozenset({"createRole", "createUser", "replSetInitiate"})
-"""What the machine's own user may run while there is no user yet."""
-_SHOWN_MAX: Final = 2000
-_BEFORE_LOGIN: Final = frozenset(
-    {
-        "_psdbFaults",
-        "_psdbLogin",
-        "authenticate",
-        "buildInfo",
-        "connectionStatus",
-        "hello",
-        "isMaster",
-        "isdbgrid",
-        "ismaster",
-        "listCommands",
-        "ping",
-        "saslContinue",
-        "saslStart",
-    }
+_Run = Callable[[Request], Coroutine[Any, Any, Any]]
+
+_LOCALHOST: Final = Account(
+    Name("", ""),
+    [],
+    EffectiveRoles(
+        [],
+        {
+            ("admin", ""): frozenset({"createUser", "grantRole"}),
+            (EXTERNAL, ""): frozenset({"createUser"}),
+            CLUSTER: frozenset({"replSetConfigure", "replSetGetStatus"}),
+        },
+        [],
+    ),
 )
-"""All that a client may send that has not logged in, where users are asked for."""
+"""The privileges of the localhost exception, with which a client sets up the first user."""
 
 
-def restricts(command: Command, *, users: bool) -> bool:
-    """Tell whether there is anything to ask of who runs this command."""
-    return (
-        command.admin_only or command.needs is INTERNAL or (users and command.needs is not NOTHING)
-    )
+def is_restricted(command: Command, *, enforces_auth: bool) -> bool:
+    """Return whether `authorize` has anything to check for a command."""
+    rule = command.rule
+    return command.admin_only or rule is INTERNAL or (enforces_auth and rule is not PUBLIC)
+
+
+def check_authenticated(node: Node, connection: Connection, command: Command) -> None:
+    """Refuse an anonymous client before its command is parsed. Raises Unauthorized (13)."""
+    if command.rule is not PUBLIC and not _may_use_localhost_exception(node, connection):
+        raise _needs_authentication(command)
 
 
 def authorize(request: Request) -> Awaitable[None] | None:
-    """Raise 13 when this client may not run this command here."""
-    command, connection = request.command, request.connection
+    """Raise Unauthorized (13) unless the client may run the command.
+
+    Returns an awaitable if the decision needs to look up users first.
+    """
+    command, connection, node = request.command, request.connection, request.node
     from_server = connection.kind is PeerKind.SERVER or request.message.internal
-    if command.needs is INTERNAL and not from_server:
-        raise refusal(request)
+    if command.rule is INTERNAL and not from_server:
+        raise not_authorized(request)
     if command.admin_only and request.db != "admin":
         raise MongoError(
             Code.UNAUTHORIZED, f"{command.name} may only be run against the admin database."
         )
-    node = request.node
-    if from_server or not node.asks_users or command.needs is NOTHING:
+    if from_server or not node.asks_users or command.rule is PUBLIC:
         return None
     account = connection.account
-    if account is None:
-        return _without_user(request)
-    if not node.accounts.is_current(account):
-        return _again(request, account)
-    check(request, account)
+    if account is None or not node.accounts.is_current(account):
+        return _authorize_after_lookup(request)
+    _check(request, account)
     return None
 
 
-async def _again(request: Request, account: Account) -> None:
-    """Ask what the user may do by now."""
-    connection = request.connection
-    connection.belongs_to(await request.node.accounts.account(account.name))
-    if connection.account is None:
-        raise needs_login(request.command)
-    check(request, connection.account)
+async def current_account(node: Node, connection: Connection) -> Account | None:
+    """Return the connection's user with current roles. A dropped user is logged out."""
+    account: Account | None = connection.account
+    if account is not None and not node.accounts.is_current(account):
+        found = await node.accounts.account(account.name)
+        # A user who was created under the same name is a different user.
+        account = found if found is not None and found.user_id == account.user_id else None
+        connection.belongs_to(account)
+    return account
 
 
-async def _without_user(request: Request) -> None:
-    """Let the machine's own user make the first user, and nobody else do anything."""
-    name, node = request.command.name, request.node
-    if _is_near(node, request.connection):
-        node.has_users = node.has_users or not await node.accounts.is_empty()
-    if _is_near(node, request.connection):
-        if name in _FIRST_USER and request.db == "admin":
-            return
-        raise refusal(request)
-    raise needs_login(request.command)
+async def _authorize_after_lookup(request: Request) -> None:
+    node, connection = request.node, request.connection
+    account = await current_account(node, connection)
+    if account is None and _may_use_localhost_exception(node, connection):
+        node.has_users = not await node.accounts.is_empty() or node.has_users
+        account = None if node.has_users else _LOCALHOST
+    if account is None:
+        raise _needs_authentication(request.command)
+    _check(request, account)
 
 
-def check_login(node: Node, connection: Connection, command: Command) -> None:
-    """Raise 13 for who has not logged in, before anything is made of what was sent."""
-    if command.name not in _BEFORE_LOGIN and not _is_near(node, connection):
-        raise needs_login(command)
+def _check(request: Request, account: Account) -> None:
+    check = Check(request, account)
+    request.command.rule.requires(request, check)
+    grants, generic = check.grants, request.generic
+    if generic.raw_data:
+        collections = dict.fromkeys(resource for resource, _action in grants.required)
+        for resource in collections:
+            check.require(resource if resource[1] else ANY_RESOURCE, "performRawDataOperations")
+    if generic.autocommit is not None and generic.lsid is not None:
+        held = request.node.held_grants
+        if not held.add_statement(account, generic.lsid, generic.txn_number, grants.required):
+            check.deny()
+    request.op.grants = request.message.grants = grants
 
 
-def _is_near(node: Node, connection: Connection) -> bool:
-    """Tell whether a client may be the machine's own user, who makes the first one."""
+def guard_cursors(command: Command, run: _Run) -> _Run:
+    """Wrap a handler so that the privileges of a cursor are recorded and enforced."""
+    if command.rule.opens_cursor:
+        return lambda request: _record_cursor(request, run)
+    if command.name == "getMore":
+        return lambda request: _authorize_batch(request, run)
+    return run
+
+
+async def _record_cursor(request: Request, run: _Run) -> Any:
+    account, grants = request.connection.account, request.op.grants
+    reply = await run(request)
+    if account is not None and grants is not None and (cursor_id := _cursor_id(reply)):
+        request.node.held_grants.add_cursor(cursor_id, account, grants.required)
+    return reply
+
+
+def _cursor_id(reply: Any) -> int:
+    if type(reply) is dict:
+        return int(reply["cursor"]["id"]) if "cursor" in reply else 0
+    if type(reply) is RawReply:
+        cursor = read_cursor(reply.elements, 0)
+    else:
+        cursor = read_cursor(reply, BODY_AT + 4)
+    return 0 if cursor is None else cursor[0]
+
+
+async def _authorize_batch(request: Request, run: _Run) -> Any:
+    """Withhold a batch if the user lost a privilege while the `getMore` waited for data."""
+    node, account = request.node, request.connection.account
+    held = node.held_grants.of_cursor(request.target) if account is not None else None
+    reply = await run(request)
+    if held is not None and not node.accounts.is_current(account):
+        account = await current_account(node, request.connection)
+        if account is None or not held.still_allowed(account):
+            # Resuming the cursor later would skip the batch.
+            await node.close_cursor(request.target, request.body)
+            raise not_authorized(request)
+    return reply
+
+
+def _may_use_localhost_exception(node: Node, connection: Connection) -> bool:
     if node.has_users or not node.parameters["enableLocalhostAuthBypass"]:
         return False
     try:
@@ -118,126 +164,5 @@ def _is_near(node: Node, connection: Connection) -> bool:
         return False
 
 
-def check(request: Request, account: Account) -> None:
-    """Raise 13 unless a user may do all that a request comes to."""
-    if request.command.needs is None:
-        raise refusal(request)
-    privileges = account.granted.privileges
-    for resource, action in requirements(request):
-        if allows(privileges, resource, action) or _is_own(request, account):
-            continue
-        if action == "find" and _makes_unseen_view(request, privileges):
-            continue
-        raise refusal(request)
-    if request.command.name in ("getMore", "killCursors"):
-        _check_cursors(request, account)
-    if request.command.name == "listCollections":
-        _show_own(request, privileges)
-
-
-def _check_cursors(request: Request, account: Account) -> None:
-    """Raise 13 where a cursor is another user's; some may kill those, nobody may read them."""
-    name, target = request.command.name, request.target
-    asked = [target] if name == "getMore" else request.body.get("cursors")
-    for cursor_id in asked if type(asked) is list else ():
-        lsid = request.node.session_of(cursor_id) if isinstance(cursor_id, int) else None
-        if lsid is None or lsid.uid == account.digest:
-            continue
-        if name == "getMore":
-            raise MongoError(
-                Code.UNAUTHORIZED,
-                f"cursor id {cursor_id} was not created by the authenticated user",
-            )
-        if not allows(account.granted.privileges, CLUSTER, "killAnyCursor"):
-            raise refusal(request)
-
-
-def _makes_unseen_view(request: Request, privileges: Privileges) -> bool:
-    """Tell whether a command makes a view that its user may not read: it shows nothing more."""
-    own = (request.db, str(request.target))
-    return "viewOn" in request.body and not allows(privileges, own, "find")
-
-
-def _show_own(request: Request, privileges: Privileges) -> None:
-    """Let `listCollections` show what its user may do something with."""
-    db = request.db
-    if allows(privileges, (db, ""), "listCollections"):
-        return
-    if not may_see(request, db):
-        raise refusal(request)
-    names = {name for where, name in privileges if where in (db, "")}
-    if "" in names:
-        return
-    own = {"$and": [request.body.get("filter") or {}, {"name": {"$in": sorted(names)}}]}
-    request.body = {**request.body, "filter": own}
-    request.args = {**request.args, "filter": own}
-    body = bson_codec.encode(request.body)
-    request.message = replace(
-        request.message,
-        body=body,
-        decoded=request.body,
-        raw=build_op_msg(request.message.request_id, 0, body),
-    )
-
-
-def _is_own(request: Request, account: Account) -> bool:
-    """Tell whether a request only looks at the user's own account, or changes what it may of it."""
-    name, target = request.command.name, request.target
-    if name == "killOp":
-        opid = request.body.get("op")
-        op = request.node.operations.running.get(opid) if type(opid) is int else None
-        user = None if op is None or op.connection is None else op.connection.account
-        return user is not None and user.name == account.name
-    if name == "usersInfo":
-        return target in (
-            account.name.name if request.db == account.name.db else None,
-            {"user": account.name.name, "db": account.name.db},
-        )
-    if name == "rolesInfo":
-        asked = (
-            (request.db, target)
-            if type(target) is str
-            else ((target.get("db"), target.get("role")) if type(target) is dict else None)
-        )
-        return asked in account.granted.roles
-    if name == "updateUser" and (request.db, target) == account.name:
-        changed = {"pwd", "customData", "roles", "authenticationRestrictions"} & set(request.body)
-        own = {"pwd": "changeOwnPassword", "customData": "changeOwnCustomData"}
-        return all(
-            field in own and allows(account.granted.privileges, (request.db, ""), own[field])
-            for field in changed
-        )
-    return False
-
-
-def needs_login(command: Command) -> MongoError:
-    """Return the error for who has not logged in."""
+def _needs_authentication(command: Command) -> MongoError:
     return MongoError(Code.UNAUTHORIZED, f"Command {command.name} requires authentication")
-
-
-def refusal(request: Request) -> MongoError:
-    """Return the error for who may not; it tells the command, but no password."""
-    shown = without_secrets(request.body)
-    return MongoError(
-        Code.UNAUTHORIZED,
-        f"not authorized on {request.db} to execute command {text_of(shown)[:_SHOWN_MAX]}",
-    )
-
-
-def may_see(request: Request, db: str) -> bool:
-    """Tell whether a database is one where the user may do something."""
-    connection = request.connection
-    if (
-        not request.node.asks_users
-        or connection.kind is PeerKind.SERVER
-        or request.message.internal
-    ):
-        return True
-    account = connection.account
-    if account is None:
-        return False
-    privileges = account.granted.privileges
-    return any(
-        resource[0] == db or (resource == ("", "") and db not in ("config", "local"))
-        for resource in privileges
-    )

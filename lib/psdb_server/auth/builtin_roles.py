@@ -12,7 +12,7 @@ from typing import Final
 
 from psdb_server.auth.resources import (
     ANY_ACTION,
-    ANYTHING,
+    ANY_RESOURCE,
     BUCKETS,
     CLUSTER,
     Privileges,
@@ -27,7 +27,7 @@ def _actions(text: str) -> frozenset[str]:
 
 _READ: Final = _actions(
     "changeStream collStats dbHash dbStats find killCursors listCollections listIndexes "
-    "listSearchIndexes planCacheRead"
+    "listSearchIndexes performRawDataOperations planCacheRead"
 )
 _READ_WRITE: Final = _READ | _actions(
     "cleanupStructuredEncryptionData compactStructuredEncryptionData convertToCapped "
@@ -38,8 +38,8 @@ _DB_ADMIN: Final = _actions(
     "analyze bypassDocumentValidation collMod collStats compact configureQueryAnalyzer "
     "convertToCapped createCollection createIndex createSearchIndexes dbStats dropCollection "
     "dropDatabase dropIndex dropSearchIndex enableProfiler listCollections listIndexes "
-    "listSearchIndexes planCacheIndexFilter planCacheRead planCacheWrite reIndex "
-    "renameCollectionSameDB storageDetails updateSearchIndex validate"
+    "listSearchIndexes performRawDataOperations planCacheIndexFilter planCacheRead "
+    "planCacheWrite reIndex renameCollectionSameDB storageDetails updateSearchIndex validate"
 )
 _PROFILE: Final = _READ | _actions("convertToCapped createCollection dropCollection")
 _USER_ADMIN: Final = _actions(
@@ -48,7 +48,7 @@ _USER_ADMIN: Final = _actions(
 )
 _SHARDING: Final = _actions(
     "analyzeShardKey enableSharding moveCollection refineCollectionShardKey reshardCollection "
-    "unshardCollection"
+    "rewriteCollection unshardCollection"
 )
 _CHUNKS: Final = _SHARDING | _actions(
     "clearJumboFlag configureQueryAnalyzer moveChunk splitChunk splitVector"
@@ -56,10 +56,15 @@ _CHUNKS: Final = _SHARDING | _actions(
 _WRITE: Final = _actions("insert remove update")
 _FIGURES: Final = _actions("collStats dbStats getDatabaseVersion getShardVersion indexStats")
 _RESTORE: Final = _actions(
-    "bypassDocumentValidation collMod convertToCapped createCollection createIndex "
-    "createSearchIndexes dropCollection insert updateSearchIndex"
+    "bypassDocumentValidation collMod containerDelete containerInsert convertToCapped "
+    "createCollection createIndex createSearchIndexes dropCollection insert "
+    "performRawDataOperations updateSearchIndex"
 )
 _FIND: Final = _actions("find")
+_DUMP: Final = _actions("find performRawDataOperations")
+_DRAINING: Final = _actions(
+    "getTransitionToDedicatedConfigServerStatus listExtensions shardDrainingStatus"
+)
 _ELECTION: Final[Resource] = ("local", "replset.election")
 _MIN_VALID: Final[Resource] = ("local", "replset.minvalid")
 _REPLICA_SET: Final[Resource] = ("local", "system.replset")
@@ -112,11 +117,11 @@ _CLUSTER_MONITOR: Final[Privileges] = {
     ("config", "system.js"): _READ,
     ("local", ""): _READ | _FIGURES,
     ("local", "system.js"): _READ,
-    CLUSTER: _actions(
+    CLUSTER: _DRAINING
+    | _actions(
         "allCollectionStats connPoolStats getCmdLineOpts getDefaultRWConcern getLog getParameter "
         "getShardMap hostInfo inprog listClusterCatalog listDatabases listSampledQueries "
-        "listSessions listShards netstat operationMetrics queryStatsRead queryStatsReadTransformed "
-        "listClusterCatalog "
+        "listSessions listShards netstat queryStatsRead queryStatsReadTransformed "
         "replSetGetConfig replSetGetStatus serverStatus shardedDataDistribution shardingState top "
         "useUUID"
     ),
@@ -131,11 +136,12 @@ _CLUSTER_MONITOR: Final[Privileges] = {
 _CLUSTER_MANAGER: Final[Privileges] = {
     ("config", ""): _READ | _CHUNKS | _WRITE,
     ("config", "system.js"): _READ,
-    CLUSTER: _actions(
+    CLUSTER: _DRAINING
+    | _actions(
         "addShard appendOplogNote applicationMessage checkMetadataConsistency cleanupOrphaned "
-        "flushRouterConfig getChangeStreamState getClusterParameter getDefaultRWConcern "
+        "enableSharding flushRouterConfig getClusterParameter getDefaultRWConcern "
         "listSessions listShards querySettings removeShard replSetConfigure replSetGetConfig "
-        "replSetGetStatus replSetStateChange resync runTenantMigration setChangeStreamState "
+        "replSetGetStatus replSetStateChange resync "
         "setClusterParameter setDefaultRWConcern setFeatureCompatibilityVersion "
         "transitionFromDedicatedConfigServer transitionToDedicatedConfigServer"
     ),
@@ -143,7 +149,7 @@ _CLUSTER_MANAGER: Final[Privileges] = {
     (BUCKETS, ""): _CHUNKS,
     ("local", ""): _CHUNKS | _WRITE,
     _REPLICA_SET: _READ,
-    ANYTHING: _actions("dbCheck"),
+    ANY_RESOURCE: _actions("dbCheck"),
     ("local", "system.healthlog"): _READ,
     _ELECTION: _WRITE,
     _MIN_VALID: _WRITE,
@@ -163,34 +169,47 @@ _CLUSTER_ADMIN: Final = merge(
         _CLUSTER_MONITOR,
         _HOST_MANAGER,
         {
-            ANYTHING: _actions("exportCollection importCollection"),
+            ANY_RESOURCE: _actions("exportCollection importCollection"),
             ("", ""): _actions("dropDatabase"),
         },
     )
 )
-_BACKUP: Final[Privileges] = {
-    ANYTHING: _actions("collStats listCollections listIndexes listSearchIndexes"),
-    CLUSTER: _actions(
-        "appendOplogNote getParameter listDatabases readBackupFile serverStatus "
-        "setUserWriteBlockMode useUUID"
-    ),
-    ("", ""): _FIND,
-    (BUCKETS, ""): _FIND,
-    ("config", ""): _FIND,
-    ("local", ""): _FIND,
-    _ELECTION: _FIND,
-    _MIN_VALID: _FIND,
-    **{("", name): _FIND for name in ("system.js", "system.users", "system.profile")},
+_QUERYABLE_BACKUP: Final[Privileges] = {
+    ANY_RESOURCE: _actions("collStats listCollections listIndexes listSearchIndexes"),
+    CLUSTER: _actions("getParameter listDatabases useUUID"),
+    **{(db, ""): _DUMP for db in ("", BUCKETS, "config", "local")},
+    _ELECTION: _DUMP,
+    _MIN_VALID: _DUMP,
+    **{("", name): _DUMP for name in ("system.js", "system.users", "system.profile")},
     **{
-        ("admin", name): _FIND for name in ("system.backup_users", "system.roles", "system.version")
+        ("admin", name): _DUMP for name in ("system.backup_users", "system.roles", "system.version")
     },
-    ("config", "settings"): _actions("find insert update"),
+    ("config", "settings"): _DUMP,
 }
+_BACKUP: Final = merge(
+    (
+        _QUERYABLE_BACKUP,
+        {
+            CLUSTER: _actions("appendOplogNote readBackupFile serverStatus setUserWriteBlockMode"),
+            ("config", "settings"): _actions("insert update"),
+        },
+    )
+)
+_SEARCH_COORDINATOR: Final = merge(
+    (
+        _CLUSTER_MONITOR,
+        _READ_ANY,
+        {
+            ("__mdb_internal_search", ""): _READ_WRITE,
+            CLUSTER: _actions("bypassDefaultMaxTimeMS fsync issueDirectShardOperations"),
+        },
+    )
+)
 _RESTORE_ROLE: Final[Privileges] = {
     CLUSTER: _actions(
         "applyOps bypassWriteBlockingMode forceUUID getParameter setUserWriteBlockMode useUUID"
     ),
-    ANYTHING: _actions("listCollections"),
+    ANY_RESOURCE: _actions("listCollections"),
     ("", ""): _RESTORE | _USER_ADMIN,
     **dict.fromkeys(
         (
@@ -221,7 +240,7 @@ _ROOT: Final = merge(
         _RESTORE_ROLE,
         _BACKUP,
         {
-            ANYTHING: _actions("validate"),
+            ANY_RESOURCE: _actions("validate"),
             CLUSTER: _actions("bypassDefaultMaxTimeMS issueDirectShardOperations useTenant"),
             ("config", "system.change_collection"): _FIND | _WRITE,
             ("config", "system.preimages"): _actions("find remove"),
@@ -232,13 +251,14 @@ _ROOT: Final = merge(
 OF_EVERY_DATABASE: Final[dict[str, Callable[[str], Privileges]]] = {
     "dbAdmin": _db_admin,
     "dbOwner": _db_owner,
-    "enableSharding": lambda _db: {("", ""): _SHARDING},
+    "enableSharding": lambda _db: {("", ""): _SHARDING, CLUSTER: _actions("enableSharding")},
     "read": _read,
     "readWrite": _read_write,
     "userAdmin": _user_admin,
 }
 OF_ADMIN: Final[dict[str, Privileges]] = {
-    "__system": {ANYTHING: frozenset((ANY_ACTION,))},
+    "__queryableBackup": _QUERYABLE_BACKUP,
+    "__system": {ANY_RESOURCE: frozenset((ANY_ACTION,))},
     "backup": _BACKUP,
     "clusterAdmin": _CLUSTER_ADMIN,
     "clusterManager": _CLUSTER_MANAGER,
@@ -250,11 +270,13 @@ OF_ADMIN: Final[dict[str, Privileges]] = {
     "readWriteAnyDatabase": _READ_WRITE_ANY,
     "restore": _RESTORE_ROLE,
     "root": _ROOT,
+    "searchCoordinator": _SEARCH_COORDINATOR,
     "userAdminAnyDatabase": _USER_ADMIN_ANY,
 }
 
 ALL_ACTIONS: Final = frozenset().union(*_ROOT.values()) | _actions(
-    "anyAction bypassDefaultMaxTimeMS internal"
+    "anyAction changeOwnCustomData changeOwnPassword getChangeStreamState impersonate internal "
+    "operationMetrics runTenantMigration setChangeStreamState"
 )
 
 

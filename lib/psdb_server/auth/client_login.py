@@ -19,6 +19,8 @@ from psdb_server.auth import scram
 from psdb_wire.handshake import Exchange, Greeting, answer_of, message_of
 
 PREFIX: Final = "client:"
+LOGINS: Final = "system.shardLogins"
+"""The collection in `config` that stores these logins. No wildcard privilege matches its name."""
 _SHA_256: Final = scram.MECHANISMS[scram.SHA_256]
 
 

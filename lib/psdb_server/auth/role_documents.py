@@ -7,7 +7,7 @@ from typing import Any
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.auth.builtin_roles import ALL_ACTIONS
-from psdb_server.auth.resources import ANYTHING, BUCKETS, CLUSTER, Privileges, Resource, merge
+from psdb_server.auth.resources import ANY_RESOURCE, BUCKETS, CLUSTER, Privileges, Resource, merge
 
 
 def read_privileges(rows: list[Any], path: str = "privileges") -> Privileges:
@@ -34,7 +34,7 @@ def _read_resource(row: Any, path: str) -> Resource:
     if resource.get("cluster") is True:
         return CLUSTER
     if resource.get("anyResource") is True:
-        return ANYTHING
+        return ANY_RESOURCE
     if "system_buckets" in resource:
         return BUCKETS + str(resource.get("db", "")), str(resource["system_buckets"])
     db, name = resource.get("db"), resource.get("collection")
@@ -56,7 +56,7 @@ def _describe_resource(resource: Resource) -> Document:
     db, name = resource
     if resource == CLUSTER:
         return {"cluster": True}
-    if resource == ANYTHING:
+    if resource == ANY_RESOURCE:
         return {"anyResource": True}
     if db.startswith(BUCKETS):
         owner = db.removeprefix(BUCKETS)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import re
 from base64 import b64decode, b64encode
 from binascii import Error as BinasciiError
 from collections.abc import Callable
@@ -27,6 +28,7 @@ from psdb_base.values import Document
 SHA_1: Final = "SCRAM-SHA-1"
 SHA_256: Final = "SCRAM-SHA-256"
 _NONCE_BYTES: Final = 24
+_BAD_ESCAPE: Final = re.compile(r"=(?!2C|3D)")
 
 
 class Mechanism(Struct, frozen=True):
@@ -76,9 +78,17 @@ def prepared(mechanism: Mechanism, user: str, password: str, *, digested: bool =
 
     try:
         normal: str = saslprep(password)
-    except ValueError as error:
-        raise MongoError(Code.BAD_VALUE, f"Error preflighting normalization: {error}") from None
+    except ValueError:
+        raise _not_normalized("U_STRINGPREP_PROHIBITED_ERROR") from None
+    except IndexError:  # pymongo's, when every character is mapped to nothing
+        normal = ""
+    if not normal:
+        raise _not_normalized("U_STRING_NOT_TERMINATED_WARNING")
     return normal.encode()
+
+
+def _not_normalized(reason: str) -> MongoError:
+    return MongoError(50692, f"Error preflighting normalization: {reason}")
 
 
 def credentials(
@@ -128,6 +138,9 @@ def _first(payload: bytes) -> tuple[str, str, str]:
     if binding not in ("n", "y") or (authorization and not authorization.startswith("a=")):
         raise failed()
     if not name.startswith("n=") or not nonce.startswith("r=") or len(nonce) <= len("r="):
+        raise failed()
+    # RFC 5802, section 5.1: only two escapes exist, and a user may act as no other user.
+    if _BAD_ESCAPE.search(name, 2) or authorization[2:] not in ("", name[2:]):
         raise failed()
     return bare, name[2:].replace("=2C", ",").replace("=3D", "="), nonce[2:].split(",")[0]
 

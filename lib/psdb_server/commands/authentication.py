@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from base64 import b64decode, b64encode
 from typing import Any, Final
 
 from bson.binary import Binary
@@ -12,11 +13,9 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, type_name
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
-from psdb_server.auth.entry import log_in, refused
+from psdb_server.auth.login import log_in, refused
 from psdb_server.commands import certificates
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.node import Node
-from psdb_wire.connection import Connection
 
 _CONVERSATION: Final = 1
 """The id of a connection's conversation: there is one at a time."""
@@ -27,21 +26,16 @@ class Login:
 
     Attributes:
         user: Who says to be there.
-        restrictions: From where that user may log in.
+        stored: That user's document when the exchange began; empty for an unknown user.
         proven: The client has shown it.
 
     """
 
     def __init__(
-        self,
-        user: Name,
-        restrictions: list[Any],
-        conversation: scram.Conversation,
-        *,
-        skips_end: bool,
+        self, user: Name, stored: Document, conversation: scram.Conversation, *, skips_end: bool
     ) -> None:
         self.user = user
-        self.restrictions = restrictions
+        self.stored = stored
         self.conversation = conversation
         self.skips_end = skips_end
         self.proven = False
@@ -58,8 +52,7 @@ async def sasl_start(request: Request) -> Reply:
         )
     options = args.get("options") or {}
     return await _begin(
-        request.node,
-        request.connection,
+        request,
         mechanism,
         request.db,
         bytes(args["payload"]),
@@ -68,14 +61,9 @@ async def sasl_start(request: Request) -> Reply:
 
 
 async def _begin(
-    node: Node,
-    connection: Connection,
-    mechanism: scram.Mechanism,
-    db: str,
-    payload: bytes,
-    *,
-    skips_end: bool,
+    request: Request, mechanism: scram.Mechanism, db: str, payload: bytes, *, skips_end: bool
 ) -> Document:
+    node, connection = request.node, request.connection
     connection.login = None
     name = Name(db, scram.user_of(payload))
     document = None if db == EXTERNAL else await node.accounts.document(name)
@@ -85,13 +73,8 @@ async def _begin(
         stored = scram.nobody(mechanism, name.identifier, node.login_secret, iterations)
     nonce = scram.new_nonce(node.world.secrets)
     conversation = scram.Conversation(mechanism, stored, payload, nonce)
-    restrictions = (document or {}).get("authenticationRestrictions") or []
-    connection.login = Login(name, restrictions, conversation, skips_end=skips_end)
-    return {
-        "conversationId": _CONVERSATION,
-        "done": False,
-        "payload": Binary(conversation.challenge.encode()),
-    }
+    connection.login = Login(name, document or {}, conversation, skips_end=skips_end)
+    return _reply(request, conversation.challenge.encode(), done=False)
 
 
 async def sasl_continue(request: Request) -> Reply:
@@ -106,10 +89,10 @@ async def sasl_continue(request: Request) -> Reply:
         connection.login = None
         if payload:
             raise scram.failed()
-        return {"conversationId": _CONVERSATION, "done": True, "payload": Binary(b"")}
+        return _reply(request, b"", done=True)
     try:
         signature = login.conversation.finish(payload)
-        await log_in(request, login.user, login.restrictions)
+        await log_in(request, login.user, login.stored)
     except MongoError as error:
         connection.login = None
         refused(request, login.user, error.message)
@@ -117,7 +100,7 @@ async def sasl_continue(request: Request) -> Reply:
     login.proven = True
     if login.skips_end:
         connection.login = None
-    return {"conversationId": _CONVERSATION, "done": login.skips_end, "payload": Binary(signature)}
+    return _reply(request, signature, done=login.skips_end)
 
 
 async def logout(request: Request) -> Reply:
@@ -160,8 +143,7 @@ async def greeted(request: Request) -> Document:
             assert mechanism is not None
             with contextlib.suppress(MongoError):  # the client begins anew, and is told then
                 answer["speculativeAuthenticate"] = await _begin(
-                    node,
-                    request.connection,
+                    request,
                     mechanism,
                     db,
                     bytes(payload),
@@ -189,7 +171,28 @@ def _named(user: Any) -> Name:
     return Name(db, name)
 
 
-_PAYLOAD: Final = Field("payload", "binary", required=True)
+def _payload(value: Any, _path: str) -> bytes:
+    if isinstance(value, bytes):
+        return value
+    if type(value) is not str:
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"Invalid SASLPayload type. Expected Base64 or BinData, got: {type_name(value)}",
+        )
+    try:
+        return b64decode(value, validate=True)
+    except ValueError:
+        raise MongoError(10270, "Failed decoding SASL payload: invalid base64") from None
+
+
+def _reply(request: Request, payload: bytes, *, done: bool) -> Document:
+    """Return a step of the exchange, in base64 if the client sent base64."""
+    as_text = type(request.body.get("payload")) is str
+    encoded = b64encode(payload).decode() if as_text else Binary(payload)
+    return {"conversationId": _CONVERSATION, "done": done, "payload": encoded}
+
+
+_PAYLOAD: Final = Field("payload", _payload, required=True)
 
 COMMANDS = (
     Command(

@@ -10,7 +10,7 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
-from psdb_server.auth.entry import log_in, refused
+from psdb_server.auth.login import log_in, refused
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_wire.states import PeerKind
 from psdb_world.tls import TlsError
@@ -57,7 +57,7 @@ async def log_in_by(request: Request, db: Any, user: Any) -> Document:
 def _is_member(request: Request, certificate: Certificate) -> bool:
     """Tell whether a certificate is another server's, and take its connection for that."""
     tls = request.node.world.tls
-    if tls is None or not tls.is_member(certificate):
+    if tls is None or not tls.is_member(certificate.subject):
         return False
     if not tls.takes_membership:
         raise scram.failed()
@@ -71,7 +71,7 @@ async def _log_in_user(request: Request, name: Name) -> None:
         raise MongoError(
             Code.USER_NOT_FOUND, f'Could not find user "{name.name}" for db "{EXTERNAL}"'
         )
-    await log_in(request, name, document.get("authenticationRestrictions") or [])
+    await log_in(request, name, document)
 
 
 async def rotate(request: Request) -> Reply:

@@ -11,7 +11,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_base.version import PSDB_VERSION
 from psdb_server.arguments.fields import Field
-from psdb_server.auth.accounts import role_rows
+from psdb_server.auth.accounts import role_documents
+from psdb_server.auth.authorization import current_account
 from psdb_server.auth.role_documents import describe
 from psdb_server.diagnostics import host_info as machine
 from psdb_server.diagnostics import process_info
@@ -78,13 +79,13 @@ async def whats_my_uri(request: Request) -> Reply:
 
 async def connection_status(request: Request) -> Reply:
     """Tell who has logged in, and what that allows."""
-    account = request.connection.account
+    account = await current_account(request.node, request.connection)
     info: Document = {"authenticatedUsers": [], "authenticatedUserRoles": []}
     if account is not None:
         info["authenticatedUsers"] = [{"user": account.name.name, "db": account.name.db}]
-        info["authenticatedUserRoles"] = role_rows(account.granted.roles)
+        info["authenticatedUserRoles"] = role_documents(account.effective.roles)
     if request.args.get("showPrivileges"):
-        own = {} if account is None else account.granted.privileges
+        own = {} if account is None else account.effective.privileges
         info["authenticatedUserPrivileges"] = describe(own)
     state = request.connection.state
     if "uuid" not in state:

@@ -15,7 +15,7 @@ from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter
 from psdb_server.arguments.fields import CHECKS, is_number
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.auth.ownership import own_rows
+from psdb_server.auth.listings import own_rows
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.sessions.cursors import Cursor
 
@@ -78,7 +78,7 @@ def _idle_connection(node: Node, connection: Connection) -> Document:
         row["appName"] = connection.client.get("application", {}).get("name", "")
         row["clientMetadata"] = connection.client
     if connection.account is not None:
-        row["effectiveUsers"] = [connection.account.shown]
+        row["effectiveUsers"] = [connection.account.user_document]
     row["active"] = False
     return row
 
@@ -144,10 +144,9 @@ async def current_op(request: Request) -> Reply:
     """List running operations; further fields are a filter over the rows."""
     node = request.node
     rows = own_rows(
-        node,
-        request.connection,
+        request.op.grants,
         operation_rows(node, stage_options(request.body)),
-        everybodys=not request.body.get("$ownOps"),
+        all_users=not request.body.get("$ownOps"),
     )
     reply: Document = {"inprog": filtered(request, rows)}
     return reply | node.lock_fields()
@@ -178,8 +177,6 @@ async def kill_op(request: Request) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "currentOp", current_op, admin_only=True, strict=False, help="List running operations."
-    ),
-    Command("killOp", kill_op, strict=False, admin_only=True, help="Ask an operation to stop."),
+    Command("currentOp", current_op, admin_only=True, help="List running operations."),
+    Command("killOp", kill_op, admin_only=True, help="Ask an operation to stop."),
 )

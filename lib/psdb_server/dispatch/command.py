@@ -10,13 +10,15 @@ from __future__ import annotations
 import typing
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar
 
 from msgspec import Struct
 
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
-from psdb_server.auth.privileges import Needs, needs_of
+from psdb_server.arguments.shared_commands import ARGUMENTS, Arguments
+from psdb_server.auth.rule_table import rule_of
+from psdb_server.auth.rules import UNDECLARED, Rule
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
     NodeT_co = typing_extensions.TypeVar("NodeT_co", bound=Node, covariant=True, default=Node)
 else:  # `typing.TypeVar` takes a default only from Python 3.13 on
     NodeT_co = TypeVar("NodeT_co", covariant=True)
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -71,6 +75,19 @@ class Request(Struct, typing.Generic[NodeT_co]):
     message: Message
     connection: Connection
     op: Operation
+    parsed: dict[Any, Any] | None = None
+
+    def once(self, parser: Callable[[Self], T]) -> T:
+        """Return the result of a parser of nested arguments, which runs at most once.
+
+        Authorization and the handler both call this, so that they see the same values.
+        """
+        if self.parsed is None:
+            self.parsed = {}
+        if parser not in self.parsed:
+            self.parsed[parser] = parser(self)
+        result: T = self.parsed[parser]
+        return result
 
     @property
     def log(self) -> Logger:
@@ -88,7 +105,8 @@ class Command:
     Attributes:
         name: As clients send it.
         run: The handler; None for a command that MongoDB has and PSDB has not yet.
-        fields: Fields beside the generic arguments, in the manual's order.
+        fields: Fields beside the generic arguments, in the manual's order. For a command in
+            `ARGUMENTS`, this, `target` and `strict` come from there.
         target: Kind of the first field: `string` for a collection name, else a row of `CHECKS`.
         admin_only: Runs on the admin database only (13 Unauthorized elsewhere).
         writes: Needs the primary and changes data.
@@ -104,7 +122,7 @@ class Command:
         passes_lock: `fsync` with lock does not hold it back: `writes` is for its answer's sake,
             which waits for the log; it only reads, or enters the gate itself before it writes.
         help: One line for `listCommands`.
-        needs: The privileges it takes, by its name; None where `psdb_server.auth.privileges` has none.
+        rule: The privileges that it requires; by default its row in `psdb_server.auth.rule_table`.
 
     """
 
@@ -125,14 +143,18 @@ class Command:
     forwarded: bool = False
     passes_lock: bool = False
     help: str = ""
+    rule: Rule = UNDECLARED
     field_set: FieldSet = field(init=False, repr=False, compare=False)
-    needs: Needs | None = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
+        if self.rule is UNDECLARED:
+            object.__setattr__(self, "rule", rule_of(self.name))
+        arguments = ARGUMENTS.get(self.name) or Arguments(self.fields, self.target, self.strict)
+        for name, value in arguments._asdict().items():
+            object.__setattr__(self, name, value)
         first = Field(self.name, self.target)
         field_set = FieldSet(self.name, (first, *self.fields), strict=self.strict)
         object.__setattr__(self, "field_set", field_set)
-        object.__setattr__(self, "needs", needs_of(self.name))
 
 
 CommandTable: TypeAlias = dict[str, Command]

@@ -35,7 +35,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
-from psdb_server.auth.authorization import authorize, restricts
+from psdb_server.auth.authorization import authorize, guard_cursors, is_restricted
 from psdb_server.dispatch.command import Command, CommandTable, Request
 
 Ask: TypeAlias = Callable[[Request], Awaitable[None] | None]
@@ -116,8 +116,10 @@ class MiddlewareStack:
         for layer in reversed(self._layers):
             if layer.of(command):
                 run = layer.around(run)
+        if users:
+            run = guard_cursors(command, run)
         questions = [one.ask for one in self._admissions if one.of(command)]
-        if restricts(command, users=users):
+        if is_restricted(command, enforces_auth=users):
             questions.insert(0, authorize)
         return HandlerChain(tuple(questions), run)
 

@@ -24,15 +24,25 @@ from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.diagnostics.counters import Counters
 
+
+class Execution(Protocol):
+    """What an operation knows of a plan that it runs."""
+
+    def examined(self) -> tuple[int, int]:
+        """Return how many keys and documents were looked at so far."""
+        ...
+
+
 if TYPE_CHECKING:
     import typing_extensions
 
+    from psdb_server.auth.grants import Grants
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
 
     SnapshotT = typing_extensions.TypeVar("SnapshotT", default=Any)
     TransactionT = typing_extensions.TypeVar("TransactionT", default=Any)
-    ExecutionT = typing_extensions.TypeVar("ExecutionT", bound="Execution", default=Any)
+    ExecutionT = typing_extensions.TypeVar("ExecutionT", bound=Execution, default=Any)
 else:  # `typing.TypeVar` takes a default only from Python 3.13 on
     SnapshotT = TypeVar("SnapshotT")
     TransactionT = TypeVar("TransactionT")
@@ -55,14 +65,6 @@ class Statement:
     micros: int
     error: MongoError | None
     plan: Document
-
-
-class Execution(Protocol):
-    """What an operation knows of a plan that it runs."""
-
-    def examined(self) -> tuple[int, int]:
-        """Return how many keys and documents were looked at so far."""
-        ...
 
 
 INTERRUPTION_CODES: Final = frozenset(
@@ -98,6 +100,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
     Attributes:
         opid: Number shown by `currentOp` and taken by `killOp`.
+        grants: What it may open on behalf of its user; None if it is not restricted.
         away: What it evaluates now is evaluated on another thread than the event loop's.
         deadline: Monotonic seconds after which `check` raises 50, None without limit.
         progress: `{msg, done, total}` of an index build or the like, for `currentOp`.
@@ -123,6 +126,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     # What most operations never set stands here: one is made for every command.
     ns: str
     lsid: SessionId | None = None
+    grants: Grants | None = None
     deadline: float | None = None
     progress: Document | None = None
     waiting = False
@@ -290,7 +294,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                 row["clientMetadata"] = metadata
                 row["appName"] = metadata.get("application", {}).get("name", "")
             if self.connection.account is not None:
-                row["effectiveUsers"] = [self.connection.account.shown]
+                row["effectiveUsers"] = [self.connection.account.user_document]
         row |= {
             "active": True,
             "currentOpTime": _iso(self._clock.now_ms()),
@@ -352,9 +356,7 @@ class Operations:
         self._clock = clock
         self._next = 0
         self.wait_elsewhere = False
-        self._running: dict[int, Operation] = {}
-        self._passed: dict[Connection, tuple[str, Any, float]] = {}
-        self._looked_at: dict[Connection, Operation] = {}
+        self.running: dict[int, Operation] = {}
         self.counters = Counters()
 
     def begin(self, connection: Connection | None, name: str, db: str) -> Operation:
@@ -367,38 +369,8 @@ class Operations:
         """Register an operation that the caller counts itself."""
         self._next += 1
         op = Operation(self._next, self._clock, connection, name, db)
-        self._running[self._next] = op
+        self.running[self._next] = op
         return op
-
-    def pass_on(self, connection: Connection, name: str, message: Any) -> None:
-        """Register a command that another node of this process runs as an operation of its own.
-
-        Whoever looks at what is running makes an operation of it here too; mostly nobody does.
-        """
-        self._passed[connection] = (name, message, self._clock.monotonic())
-
-    def passed_on(self, connection: Connection) -> Operation | None:
-        """Forget and count what a connection had passed on; return the operation made of it."""
-        name, _message, started = self._passed.pop(connection)
-        self.counters.begun[name] += 1
-        self.counters.micros[name] += int((self._clock.monotonic() - started) * 1_000_000)
-        op = self._looked_at.pop(connection, None) if self._looked_at else None
-        if op is not None:
-            del self._running[op.opid]
-        return op
-
-    @property
-    def running(self) -> dict[int, Operation]:
-        """All running operations by number."""
-        for connection, (name, message, started) in self._passed.items():
-            if connection not in self._looked_at:
-                self._next += 1
-                op = Operation(self._next, self._clock, connection, name, message.decoded["$db"])
-                op.ns = f"{op.db}.{message.decoded[name]}"
-                op.started, op.command, op.forwarded = started, message.decoded, True
-                op.lsid = None if message.generic is None else message.generic.lsid
-                self._looked_at[connection] = self._running[op.opid] = op
-        return self._running
 
     def end(self, op: Operation, micros: int | None = None) -> None:
         """Forget a finished operation, which took so long.
@@ -406,7 +378,7 @@ class Operations:
         Timers and tasks that it began have its context, and with that the operation, for as long as
         they last; its command may be large.
         """
-        self._running.pop(op.opid, None)
+        self.running.pop(op.opid, None)
         if op.connection is not None:
             if micros is None:
                 micros = int((self._clock.monotonic() - op.started) * 1_000_000)

@@ -85,16 +85,20 @@ def _token_element(token: str) -> bytes:
     return b"\x03postBatchResumeToken\x00" + _INT32.pack(len(value) + 5) + value + b"\x00"
 
 
-def read_cursor(reply_body: bytes) -> tuple[int, str] | None:
-    """Find cursor id and namespace in a reply body that begins with a `cursor` element.
+def read_cursor(reply_body: bytes, first: int = 4) -> tuple[int, str] | None:
+    """Return the cursor id and namespace of a reply whose first element is `cursor`, else None.
 
-    Relies on the shape `cursor_elements` gives: the batch first, then id and ns, so that the
-    batch is skipped by its length. Returns None when the body is of another shape.
+    The layout must be that of `cursor_elements`: the batch, which is skipped by its length, then
+    the id and the namespace.
+
+    Args:
+        first: The offset of the first element.
+
     """
-    if reply_body[4:12] != b"\x03cursor\x00":
+    if reply_body[first : first + 8] != b"\x03cursor\x00":
         return None
-    name_end = reply_body.find(b"\x00", 17)
-    if name_end < 0 or reply_body[16] != 0x04:
+    name_end = reply_body.find(b"\x00", first + 13)
+    if name_end < 0 or reply_body[first + 12] != 0x04:
         return None
     start = name_end + 1
     at = start + _INT32.unpack_from(reply_body, start)[0]

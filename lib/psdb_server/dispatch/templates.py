@@ -29,6 +29,7 @@ from psdb_wire.states import PeerKind
 from psdb_world.hybrid_clock import time_of
 
 if TYPE_CHECKING:
+    from psdb_server.auth.grants import Grants
     from psdb_server.node import Node
 
 _GENERIC: Final = frozenset(
@@ -103,6 +104,7 @@ class RequestTemplate:
     __slots__ = (
         "_after",
         "_constants",
+        "_grants",
         "_is_of_server",
         "_number",
         "_sequence",
@@ -141,6 +143,7 @@ class RequestTemplate:
         self.target, self.account = body[self.name], connection.account
         self.ns = f"{self.db}.{self.target}" if type(self.target) is str else self.db
         self.generic: Generic = message.generic
+        self._grants: Grants | None = message.grants
         self.lsid, self.txn_number = self.generic.lsid, self.generic.txn_number
         raw, varying = message.body, _FIELDS[self.name][0]
         first, *rest = bson_codec.iterate(raw)
@@ -232,6 +235,18 @@ class RequestTemplate:
             return bool(number >= 0)
         return True
 
+    def is_still_authorized(self) -> bool:
+        """Return whether the authorization of the first request also holds for the latest one."""
+        node, account = self.node, self.account
+        if not node.accounts.is_current(account):
+            return False
+        if self.generic.autocommit is None or self.lsid is None or self._grants is None:
+            return True
+        if self.name == "commitTransaction":
+            return node.held_grants.may_commit(account, self.lsid, self.txn_number)
+        required = self._grants.required
+        return node.held_grants.add_statement(account, self.lsid, self.txn_number, required)
+
     def only_element(self) -> bytes | None:
         """Return the only statement of a write that has an array of them in its body."""
         opening = b"\x04%b\0" % self.varying[0].encode()
@@ -260,9 +275,7 @@ def follow(connection: Connection, raw: bytes, send: Send) -> Answer:
     for known in connection.templates:
         if raw.startswith(known.head, _FIELDS_AT) and known.account is account and known.takes(raw):
             node = known.node
-            if not node.fail_points.active and (
-                account is None or node.accounts.is_current(account)
-            ):
+            if not node.fail_points.active and (account is None or known.is_still_authorized()):
                 lane = known.lane = known.lane or node.lane(known, known.generic.routed)
                 known.send = send
                 if lane is not None and (reply := lane(known, connection)) is not None:

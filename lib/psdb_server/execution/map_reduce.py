@@ -23,26 +23,10 @@ from psdb_query.describe import type_name
 from psdb_query.sizes import size_of
 from psdb_query.stages.output import MergeTarget, OutTarget, merge_all
 from psdb_query.stages.ports import Batch, MergePorts
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 
-FIELDS: Final = (
-    Field("map", "any", required=True),
-    Field("reduce", "any", required=True),
-    Field("out", "any", required=True),
-    Field("query", "object"),
-    Field("sort", "object"),
-    Field("limit", "count"),
-    Field("finalize", "any"),
-    Field("scope", "object"),
-    Field("jsMode", "safe bool"),
-    Field("verbose", "safe bool"),
-    Field("bypassDocumentValidation", "safe bool"),
-    Field("collation", "object"),
-)
-"""The fields of the command."""
 VALUES_MAX: Final = 100
 """Values of one key that are kept before they are reduced."""
 MEMORY_BYTES_MAX: Final = 100 * 1024 * 1024

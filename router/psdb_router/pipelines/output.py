@@ -20,6 +20,7 @@ from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_server.arguments.out_target import replacement_options
+from psdb_server.auth.grants import Access
 from psdb_world.ports import Random
 
 _BATCH_DOCUMENTS: Final = 256
@@ -53,6 +54,9 @@ class PipelineOutput:
             )
         primary = await self._routing.primary_target(db, create=True)
         name = f"{OUT_PREFIX}{self._random.uuid().hex()}"
+        grants = self._passthrough.op.grants
+        if grants is not None:
+            grants.imply(db, name, Access.WRITE)
         listed = await primary.channel.command(
             db, {"listCollections": 1, "filter": {"name": target.collection}}
         )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base import order
 from psdb_base.values import Document
-from psdb_server.auth.accounts import Account, Name, granted, names_in
+from psdb_server.auth.accounts import Account, Name, effective_roles, names_in
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 
@@ -24,6 +24,10 @@ _SCHEMA: Final[Document] = {"_id": "authSchema", "currentVersion": 5}
 _MANY: Final = 1_000_000
 
 
+def _key(name: Name) -> bytes:
+    return order.key(name.identifier)
+
+
 class AccountStore:
     """Reads and writes the two collections; `psdb_server.auth.accounts.Accounts` for a member.
 
@@ -36,13 +40,13 @@ class AccountStore:
 
     # -- reading ---------------------------------------------------------------------------------
 
-    def _record(self, kind: str, name: Name) -> Record | None:
+    def _record(self, kind: str, key: bytes) -> Record | None:
         collection = self._storage.engine.collection("admin", kind)
-        return None if collection is None else collection.by_id(order.key(name.identifier))
+        return None if collection is None else collection.by_id(key)
 
     def get(self, kind: str, name: Name) -> Document | None:
         """Return the document of a user or role."""
-        record = self._record(kind, name)
+        record = self._record(kind, _key(name))
         return None if record is None else dict(record.document())
 
     def role(self, name: Name) -> Document | None:
@@ -64,23 +68,24 @@ class AccountStore:
 
     async def account(self, name: Name) -> Account | None:
         """Return what a user may do now, None where there is no such user any more."""
-        record = self._record(USERS, name)
+        record = self._record(USERS, _key(name))
         if record is None:
             return None
-        basis: list[tuple[str, Name, Record | None]] = [(USERS, name, record)]
+        basis: list[tuple[str, bytes, Record | None]] = [(USERS, _key(name), record)]
 
         def lookup(role: Name) -> Document | None:
-            found = self._record(ROLES, role)
-            basis.append((ROLES, role, found))
+            found = self._record(ROLES, _key(role))
+            basis.append((ROLES, _key(role), found))
             return None if found is None else found.document()
 
-        roles = names_in(record.document())
-        return Account(name, roles, granted(roles, lookup), basis)
+        document = record.document()
+        roles = names_in(document)
+        return Account(name, roles, effective_roles(roles, lookup), document.get("userId"), basis)
 
     def is_current(self, account: Account) -> bool:
         """Tell whether nothing has changed that an account rests on."""
-        basis: list[tuple[str, Name, Record | None]] = account.basis
-        return all(self._record(kind, name) is record for kind, name, record in basis)
+        basis: list[tuple[str, bytes, Record | None]] = account.basis
+        return all(self._record(kind, key) is record for kind, key, record in basis)
 
     def changed(self) -> None:
         """Do nothing: what is known is compared with the records at each use."""

@@ -1,8 +1,9 @@
 """Collection access: every client operation opens its collections here.
 
-The methods take the operation, so that they can apply what depends on it: the collections that its
-transaction has created, its snapshot, and how long it may wait for a lock. Code that reads or
-writes the server's own collections uses the engine or `LocalCatalog` directly.
+The methods take the operation, so that they can apply what depends on it: its grants
+(`psdb_server.auth.grants`), the collections that its transaction has created, its snapshot, and
+how long it may wait for a lock. Code that reads or writes the server's own collections uses the
+engine or `LocalCatalog` directly.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.catalog.collections import check_writable_name, made_inside, not_on_view
@@ -22,6 +24,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
 from psdb_store.transactions.transaction import Transaction
+from psdb_world.log import Logger
 
 
 class CollectionAccess:
@@ -38,11 +41,41 @@ class CollectionAccess:
         catalog: LocalCatalog,
         parameters: Parameters,
         check_snapshot: Callable[[Collection, int], None],
+        log: Logger,
     ) -> None:
         self._storage = storage
         self._catalog = catalog
         self._parameters = parameters
         self._check_snapshot = check_snapshot
+        self._log = log.bind(component="ACCESS")
+
+    def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:
+        """Raise Unauthorized (13) unless the grants of the operation cover a collection.
+
+        Authorization should have refused the command earlier, so this is logged as an error.
+        """
+        if op.grants is None or op.grants.covers(db, name, access):
+            return
+        ns = f"{db}.{name}"
+        self._log.error(
+            20436,
+            "Operation opened a collection that it was not authorized for",
+            command=op.name,
+            user=str(op.grants.user),
+            namespace=ns,
+            access=access.value,
+        )
+        raise MongoError(Code.UNAUTHORIZED, f"not authorized for {access.value} access to {ns}")
+
+    def resolve_view(
+        self, op: Operation, view: Collection
+    ) -> tuple[str, list[Any], Document | None]:
+        """Return the source, pipeline and collation of a view, and grant access to its sources."""
+        self.check_granted(op, view.db, view.name, Access.READ)
+        source, pipeline, collation = self._catalog.resolve_view(view.db, view)
+        if op.grants is not None:
+            op.grants.imply_view_sources(view.db, source, pipeline)
+        return source, pipeline, collation
 
     def get(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return the collection that a name means to an operation, None when there is none.
@@ -50,7 +83,7 @@ class CollectionAccess:
         To the commands of a transaction one that it has made itself is there, also when others
         have made one of that name meanwhile: then its commit will fail.
         """
-        found = self._storage.engine.collection(db, name)
+        found = self.latest(op, db, name)
         if op.snapshot is not None:
             made: Collection | None = op.snapshot.made.get(f"{db}.{name}")
             if made is not None:
@@ -64,6 +97,7 @@ class CollectionAccess:
 
         What is virtual shows the latest only.
         """
+        self.check_granted(op, collection.db, collection.name, Access.READ)
         if op.snapshot is not None:
             self._check_snapshot(collection, op.snapshot.view.at)
             state: State = op.snapshot.state(collection)
@@ -72,27 +106,33 @@ class CollectionAccess:
             return collection
         return Committed(collection, self._storage.engine.versions)
 
-    def latest(self, op: Operation, db: str, name: str) -> Collection | None:  # noqa: ARG002
+    def latest(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return a collection of the current catalog, ignoring the operation's transaction."""
+        self.check_granted(op, db, name, Access.METADATA)
         return self._storage.engine.collection(db, name)
 
     def by_uuid(self, op: Operation, uuid: bytes) -> Collection | None:
         found = self._storage.engine.catalog.by_uuid.get(uuid)
         return None if found is None else self.latest(op, found.db, found.name)
 
-    def of_database(self, op: Operation, db: str) -> list[Collection]:  # noqa: ARG002
+    def of_database(self, op: Operation, db: str) -> list[Collection]:
+        self.check_granted(op, db, "", Access.METADATA)
         return self._storage.engine.collections(db)
 
-    async def create(self, op: Operation, db: str, name: str, options: Document) -> Collection:  # noqa: ARG002
+    async def create(self, op: Operation, db: str, name: str, options: Document) -> Collection:
         """Create a collection outside a transaction. Raises NamespaceExists (48) if it exists."""
+        self.check_granted(op, db, name, Access.METADATA)
         return await self._catalog.create(db, name, options)
 
-    async def for_write(self, op: Operation, db: str, name: str) -> Collection:
+    async def for_write(
+        self, op: Operation, db: str, name: str, access: Access = Access.WRITE
+    ) -> Collection:
         """Return a collection that no catalog change holds, creating it if necessary.
 
         A collection that a transaction creates is private to it until it commits. The result stays
         valid until the caller's next `await`.
         """
+        self.check_granted(op, db, name, access)
         check_writable_name(db, name)
         if op.snapshot is not None and f"{db}.{name}" in op.snapshot.made:
             return made_inside(op, db, name)
@@ -110,8 +150,11 @@ class CollectionAccess:
             else:
                 await self._until_free(op, collection)
 
-    async def ready(self, op: Operation, db: str, name: str) -> Collection | None:
+    async def ready(
+        self, op: Operation, db: str, name: str, access: Access = Access.WRITE
+    ) -> Collection | None:
         """Return an existing collection once no catalog change holds it, or None."""
+        self.check_granted(op, db, name, access)
         while True:
             collection = self.get(op, db, name)
             if collection is None or collection.busy is None:

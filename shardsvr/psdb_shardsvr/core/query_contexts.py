@@ -10,7 +10,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env, make_env
-from psdb_server.auth.ownership import roles_of
+from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
 from psdb_world.ports import Random
 
@@ -62,7 +62,7 @@ class QueryContexts:
 
         All executions of one operation have the same time.
         """
-        env = make_env(*self._moment(op), user_roles=roles_of(op))
+        env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:
             from psdb_query.expressions.variables import evaluate_let
 

@@ -20,6 +20,7 @@ from psdb_query.updates import Update, compile_update
 from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.arguments.out_target import replacement_options
+from psdb_server.auth.grants import Access
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
@@ -76,12 +77,13 @@ class OutputStages:
     ) -> None:
         """Replace the target by the documents of a pipeline."""
         check_new_collection_name(target.database, target.collection)
+        self.collections.check_granted(op, target.database, target.collection, Access.WRITE)
         old = self.collections.latest(op, target.database, target.collection)
         options = replacement_options(target, None if old is None else old.options)
         name = f"{OUT_PREFIX}{self.random.uuid().hex()}"
         env = self.contexts.env()
         self.catalog.check_database_case(target.database)
-        made = await self.collections.create(op, target.database, name, options)
+        made = await self.catalog.create(target.database, name, options)
         try:
             if old is not None:
                 for index in list(old.indexes.values()):

@@ -19,6 +19,7 @@ from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import Run
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_server.parameters import Parameters
@@ -197,7 +198,7 @@ class Foreign:
         ports = self._ports
         collection = ports.runner.collections.get(ports.op, self._db, self._name)
         if collection is not None and collection.is_view:
-            name, prefix, collation = ports.runner.catalog.resolve_view(self._db, collection)
+            name, prefix, collation = ports.runner.collections.resolve_view(ports.op, collection)
             if not same_collation(
                 ports.runner.contexts.context(collation).collation,
                 pipeline.context.expressions.collation,
@@ -312,6 +313,9 @@ def run_over(
         return pipeline.run(nothing(), run)
     if is_log(collection):
         first = pipeline.spec[0] if pipeline.spec else {}
+        ports.runner.collections.check_granted(
+            ports.op, collection.db, collection.name, Access.READ
+        )
         return pipeline.run(oplog.batches(ports.runner.storage.engine, first.get("$match")), run)
     found = plan_source(ports.state_of(collection), pipeline, env, hint, ports.scope)
     if found.near is not None:

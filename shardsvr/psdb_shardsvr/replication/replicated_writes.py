@@ -138,6 +138,8 @@ async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
     if leader is None:
         raise not_primary()
     command = {name: value for name, value in request.body.items() if name not in _NOT_PASSED_ON}
+    if request.op.grants is not None:
+        command |= request.op.grants.audit_field()
     reply = await replica_set.transport.peers.request(
         leader.host, command, request.op.remaining_seconds(), db=request.db
     )

@@ -84,13 +84,11 @@ BOUNDED = {
     "Journal._recent": "the newest 4 MiB of the log",
     "RecentLines.recent": "the last 1024 lines of getLog",
     "RecentLines.warnings": "the last 1024 warnings of getLog",
-    "KnownBodies._known": "512 bodies of small reads",
-    "KnownBody.parsed": "as KnownBodies._known",
     "Operation": "the one that set a timer, which has its context",
-    "Precedent": "16 requests of each open connection",
-    "Precedent.body": "as Precedent",
+    "RequestTemplate": "16 requests of each open connection",
+    "RequestTemplate.body": "as RequestTemplate",
     "Record.doc": "as Collection.dirty",
-    "Versions._admitted": "what 10,000 unsharded collections rest on",
+    "ShardVersionCheck._admitted": "what 10,000 unsharded collections rest on",
     "psdb_base.namespaces._KNOWN_GOOD": "1024 legal names",
 }
 """Bounded structures that may still refer to a dropped collection."""

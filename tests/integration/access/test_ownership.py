@@ -73,7 +73,7 @@ def test_sessions(users: tuple[Client, Client, Client]) -> None:
 
 def test_operations(users: tuple[Client, Client, Client]) -> None:
     _root, ada, bob = users
-    own = ada.admin.command("currentOp", **{"$ownOps": True})["inprog"]
+    own = ada.admin.aggregate([{"$currentOp": {"localOps": True}}]).to_list()
     assert [row["effectiveUsers"] for row in own] == [[{"user": "ada", "db": "admin"}]]
     assert code_of(lambda: bob.admin.command("currentOp")) == 13
     assert code_of(lambda: bob.admin.command("killOp", op=123_456)) == 13

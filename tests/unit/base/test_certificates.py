@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import ssl
+import subprocess
 
 import pytest
 import trustme
@@ -12,6 +14,7 @@ from cryptography.x509.oid import NameOID
 from hypothesis import given
 from hypothesis import strategies as st
 
+from psdb_base import certificates
 from psdb_base.certificates import membership, name_of, read_certificate
 
 
@@ -39,7 +42,7 @@ def test_names_as_mongodb_writes_them(name: str, written: str) -> None:
     assert found.expires.year == 3000
 
 
-def test_parts_with_several_attributes_and_unknown_ones() -> None:
+def test_parts_with_several_attributes() -> None:
     attribute = x509.NameAttribute
     name = x509.Name(
         [
@@ -50,7 +53,22 @@ def test_parts_with_several_attributes_and_unknown_ones() -> None:
         ]
     )
     whole = read_certificate(_with_subject(name))
-    assert name_of(whole.subject) in ("CN=ada+2.5.4.65=a,DC=com", "2.5.4.65=a+CN=ada,DC=com")
+    assert name_of(whole.subject) == "CN=ada+pseudonym=a,DC=com"
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="the openssl command is not installed")
+def test_names_equal_those_of_openssl() -> None:
+    def part(oid: str, value: str = "ab") -> x509.NameAttribute:
+        return x509.NameAttribute(x509.ObjectIdentifier(oid), value)
+
+    several = [part("2.5.4.3", "m"), part("0.9.2342.19200300.100.1.1", "7"), part("2.5.4.4", "\t")]
+    parts = [[part(oid)] for oid in certificates._SHORT_NAMES] + [several]
+    certificate = _with_subject(x509.Name(map(x509.RelativeDistinguishedName, parts)))
+    command = ["openssl", "x509", "-inform", "DER", "-noout", "-subject", "-nameopt", "RFC2253"]
+    printed = subprocess.run(command, input=certificate, capture_output=True, check=True).stdout
+    subject = read_certificate(certificate).subject
+    assert f"subject={name_of(subject)}" == printed.decode().strip()
+    assert list(map(set, certificates.read_name(name_of(subject)))) == list(map(set, subject))
 
 
 def _with_subject(name: x509.Name) -> bytes:

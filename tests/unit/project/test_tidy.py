@@ -115,7 +115,7 @@ SORTED_TABLES = (
     ("psdb_server.failpoints.registry", "NAMES"),
     ("psdb_server.arguments.fields", "CHECKS"),
     ("psdb_server.parameters", "PARAMETERS"),
-    ("psdb_server.auth.privileges", "NEEDS"),
+    ("psdb_server.auth.rule_table", "RULES"),
     ("psdb_router.commands.routes", "ROUTES"),
     ("psdb_router.commands.table", "ROUTER_COMMANDS"),
     ("psdb_shardsvr.commands.table", "MEMBER_COMMANDS"),

@@ -16,8 +16,8 @@ from psdb_query.filters.plain import compile_plain
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
-from psdb_server.auth.authorization import may_see
-from psdb_server.auth.ownership import own_rows
+from psdb_server.auth.listings import may_list_database, own_rows
+from psdb_server.auth.rules import AUTHENTICATED
 from psdb_server.commands.operation_commands import (
     check_opid,
     filtered,
@@ -67,7 +67,7 @@ async def list_databases(request: Request[Router]) -> Reply:
     found = [
         row
         for name, row in sorted(rows.items())
-        if matcher.matches(row, env) and may_see(request, name)
+        if matcher.matches(row, env) and may_list_database(request, name)
     ]
     if request.args.get("nameOnly"):
         return {"databases": found}
@@ -120,10 +120,9 @@ async def current_op(request: Request[Router]) -> Reply:
     """List the operations of the router and of every shard."""
     router = request.node
     rows = own_rows(
-        router,
-        request.connection,
+        request.op.grants,
         await _operations(router, stage_options(request.body)),
-        everybodys=not request.body.get("$ownOps"),
+        all_users=not request.body.get("$ownOps"),
     )
     reply: Document = {"inprog": filtered(request, rows)}
     return reply
@@ -226,8 +225,8 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
         rows = session_rows(router, pipeline[0][name])
     if name in ("$currentOp", "$listLocalSessions"):
         spec = pipeline[0][name]
-        everybodys = spec.get("allUsers") or spec.get("users")
-        rows = own_rows(router, request.connection, rows, everybodys=everybodys)
+        all_users = spec.get("allUsers") or spec.get("users")
+        rows = own_rows(request.op.grants, rows, all_users=all_users)
     rest: Any = compile_pipeline(
         pipeline[1:], CompileContext(), database=db, collection="operations"
     )
@@ -238,12 +237,10 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "currentOp", current_op, admin_only=True, strict=False, help="List running operations."
-    ),
+    Command("currentOp", current_op, admin_only=True, help="List running operations."),
     Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
     Command("isdbgrid", is_dbgrid, help="Confirm that this server is a router."),
-    Command("killOp", kill_op, strict=False, admin_only=True, help="Interrupt an operation."),
+    Command("killOp", kill_op, admin_only=True, help="Interrupt an operation."),
     Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
     Command(
         "listDatabases",
@@ -261,6 +258,7 @@ COMMANDS = (
     Command(
         "replSetGetStatus",
         replica_set_status,
+        rule=AUTHENTICATED,
         admin_only=True,
         strict=False,
         help="Not supported on a router.",

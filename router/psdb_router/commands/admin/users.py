@@ -20,9 +20,12 @@ async def on_config(request: Request[Router]) -> Reply:
         router.accounts.changed()
 
 
-_TEXT: Final = (
+_CHANGES: Final = (
+    "_mergeAuthzCollections",
     "createRole",
     "createUser",
+    "dropAllRolesFromDatabase",
+    "dropAllUsersFromDatabase",
     "dropRole",
     "dropUser",
     "grantPrivilegesToRole",
@@ -34,28 +37,14 @@ _TEXT: Final = (
     "updateRole",
     "updateUser",
 )
-_OTHERS: Final = ("_mergeAuthzCollections", "dropAllRolesFromDatabase", "dropAllUsersFromDatabase")
 
 COMMANDS = (
     *(
-        Command(
-            name,
-            on_config,
-            target="text" if name in _TEXT else "any",
-            strict=False,
-            write_concern=True,
-            help="Change users or roles.",
-        )
-        for name in (*_TEXT, *_OTHERS)
+        Command(name, on_config, write_concern=True, help="Change users or roles.")
+        for name in _CHANGES
     ),
     *(
-        Command(
-            name,
-            on_config,
-            strict=False,
-            read_concern=True,
-            help="Return information about users or roles.",
-        )
+        Command(name, on_config, read_concern=True, help="Return information about users or roles.")
         for name in ("rolesInfo", "usersInfo")
     ),
 )

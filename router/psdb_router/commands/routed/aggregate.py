@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_query.stages.change_stream import is_change_stream
-from psdb_query.stages.touched import foreign_names
+from psdb_query.stages.namespaces import foreign_names
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
 from psdb_router.server import Router

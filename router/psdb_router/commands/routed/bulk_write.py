@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
-from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
@@ -17,7 +16,9 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import Result, Write
+from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.arguments.writes import bulk_write_of
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
 from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
@@ -57,10 +58,11 @@ async def bulk_write(request: Request[Router]) -> Any:
         code = Code.STALE_CONFIG if "txnNumber" in body else Code.QUERY_PLAN_KILLED
         raise MongoError(code, "a collection was sharded or moved during the bulkWrite")
     _decode_sequence(body, message, "ops")
-    operations = body.get("ops")
-    if type(operations) is not list or len(namespaces) != len(rows) or not operations:
+    if request.args is request.body:  # Authorization has not validated the command.
+        request = replace(request, args=request.command.field_set.parse(body, GENERIC_FIELDS))
+    if not request.args["ops"]:
         return await _forward_whole(request, targets)
-    return await _by_operation(replace(request, body=body), namespaces)
+    return await _by_operation(request)
 
 
 def _decode_sequence(body: Document, message: Message, name: str) -> None:
@@ -87,12 +89,9 @@ async def _forward_whole(
     )
 
 
-_KINDS: Final = ("insert", "update", "delete")
-
-
-async def _by_operation(request: Request[Router], namespaces: list[tuple[str, str]]) -> RawReply:
+async def _by_operation(request: Request[Router]) -> RawReply:
     """Run the operations in groups of one kind and namespace, and build the result rows."""
-    router, body = request.node, request.body
+    router, body = request.node, request.args
     passthrough = Passthrough.of(request)
     options = passthrough.command_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
     ordered = bool(body.get("ordered", True))
@@ -100,12 +99,12 @@ async def _by_operation(request: Request[Router], namespaces: list[tuple[str, st
     counts = dict.fromkeys(
         ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
     )
-    operations = body["ops"]
+    operations, namespaces = request.once(bulk_write_of)
     at = 0
     while at < len(operations):
-        kind, namespace, end = _run_of(operations, at, len(namespaces))
+        kind, namespace, end = _run_of(operations, at)
         writes = [_write(kind, number, operations[number]) for number in range(at, end)]
-        batch = WriteBatch(router.writer, passthrough, *namespaces[namespace], options)
+        batch = WriteBatch(router.writer, passthrough, *namespaces[namespace][:2], options)
         batch.size = len(operations)
         result = await batch.all(writes)
         results = _rows(kind, writes, result, counts)
@@ -116,27 +115,16 @@ async def _by_operation(request: Request[Router], namespaces: list[tuple[str, st
     return await _reply(request, rows, counts)
 
 
-def _run_of(operations: list[Any], at: int, namespace_count: int) -> tuple[str, int, int]:
+def _run_of(operations: list[Any], at: int) -> tuple[str, int, int]:
     """Return the kind and namespace of the operation at `at`, and the end of its group.
 
     Consecutive inserts form a group. An update or delete runs alone, because its result row reports
     its own counts.
     """
-    first = operations[at]
-    kind = next(iter(first), "") if type(first) is dict else ""
-    if kind not in _KINDS:
-        raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
-    namespace = first[kind]
-    if type(namespace) not in (int, Int64) or not 0 <= namespace < namespace_count:
-        raise MongoError(
-            Code.BAD_VALUE,
-            f"BulkWrite ops entry has an invalid nsInfo index {namespace}. Expected a value "
-            f"between 0 and {namespace_count - 1}.",
-        )
+    kind, namespace = next(iter(operations[at].items()))
     end = at + 1
     while kind == "insert" and end < len(operations) and end - at < 1000:
-        other = operations[end]
-        if type(other) is not dict or next(iter(other), "") != kind or other[kind] != namespace:
+        if operations[end].get(kind) != namespace:
             break
         end += 1
     return kind, int(namespace), end
@@ -145,15 +133,11 @@ def _run_of(operations: list[Any], at: int, namespace_count: int) -> tuple[str, 
 def _write(kind: str, index: int, operation: Document) -> Write:
     """Convert a `bulkWrite` operation into a statement of an insert, update or delete."""
     if kind == "insert":
-        document = operation.get("document")
-        if type(document) is not dict:
-            raise MongoError(
-                40414, "BSON field 'bulkWrite.ops.document' is missing but a required field"
-            )
+        document = operation["document"]
         return Write(index, kind, document, bson_codec.encode(document))
-    statement: Document = {"q": operation.get("filter", {})}
+    statement: Document = {"q": operation["filter"]}
     if kind == "update":
-        statement["u"] = operation.get("updateMods", {})
+        statement["u"] = operation["updateMods"]
         names = {"constants": "c"} | {
             n: n
             for n in (

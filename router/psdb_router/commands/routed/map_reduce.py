@@ -11,18 +11,16 @@ from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import run_pipeline
 from psdb_router.server import Router
-from psdb_server.arguments.fields import FieldSet
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
-from psdb_server.execution.map_reduce import FIELDS, Job, parse_output, pipeline_of, write_results
+from psdb_server.execution.map_reduce import Job, parse_output, pipeline_of, write_results
 
-_FIELDS: Final = FieldSet("mapReduce", FIELDS)
 _OTHERS: Final = GENERIC_FIELDS | {"mapReduce"}
 
 
 async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> Document:
     router, body, db, name = request.node, request.body, request.db, request.target
-    args = _FIELDS.parse(body, _OTHERS)
+    args = request.command.field_set.parse(body, _OTHERS)
     output = parse_output(args["out"], db)
     source: Document = {
         "aggregate": name,

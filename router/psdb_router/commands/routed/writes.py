@@ -27,11 +27,10 @@ def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
             return list(documents)
     if type(body.get(field)) is not list:
         return None
-    for name, _kind, array in bson_codec.fields(message.body):
-        if name == field:
-            parts = list(bson_codec.fields(array))
-            return [value for _n, _k, value in parts] if all(k == 3 for _, k, _ in parts) else None
-    return None
+    # Of a repeated field the last one counts, as in the decoded body.
+    array = {name: value for name, _kind, value in bson_codec.fields(message.body)}[field]
+    parts = list(bson_codec.fields(array))
+    return [value for _n, _k, value in parts] if all(k == 3 for _, k, _ in parts) else None
 
 
 async def write(request: Request[Router]) -> Any:

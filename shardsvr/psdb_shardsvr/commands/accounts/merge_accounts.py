@@ -6,7 +6,7 @@ from typing import Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_server.arguments.fields import CHECKS, Field
+from psdb_server.arguments.fields import CHECKS
 from psdb_server.auth.accounts import Name, read_name
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import read_privileges
@@ -67,12 +67,6 @@ COMMANDS = (
     Command(
         "_mergeAuthzCollections",
         merge,
-        (
-            Field("tempUsersCollection", "string"),
-            Field("tempRolesCollection", "string"),
-            Field("db", "string", required=True),
-            Field("drop", "safe bool"),
-        ),
         admin_only=True,
         writes=True,
         write_concern=True,

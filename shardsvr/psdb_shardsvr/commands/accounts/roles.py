@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_server.arguments.fields import Field
-from psdb_server.auth.accounts import Granted, Name, granted, names_in, role_rows
+from psdb_server.auth.accounts import (
+    EffectiveRoles,
+    Name,
+    effective_roles,
+    names_in,
+    requested_names,
+    role_documents,
+)
 from psdb_server.auth.builtin_roles import builtin_role, names_of
 from psdb_server.auth.resources import Privileges, merge
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe, read_privileges
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Command, Handler, Reply, Request
 from psdb_shardsvr.auth.store import ROLES, USERS, AccountStore
-from psdb_shardsvr.commands.accounts.users import asked_for, read_roles, store_of
+from psdb_shardsvr.commands.accounts.users import read_roles, store_of
 from psdb_shardsvr.member import Member
 
 
@@ -39,7 +45,7 @@ def _check_circle(store: AccountStore, role: Name, roles: list[Name]) -> None:
     """Raise 49 where a role would come to have itself."""
     if role in roles:
         raise MongoError(Code.INVALID_ROLE_MODIFICATION, f"Cannot grant role {role} to itself.")
-    if role in granted(roles, store.role).roles:
+    if role in effective_roles(roles, store.role).roles:
         raise MongoError(
             Code.INVALID_ROLE_MODIFICATION,
             f"Granting roles to {role} would introduce a cycle in the role graph",
@@ -81,7 +87,7 @@ async def create_role(request: Request[Member]) -> Reply:
         "role": role.name,
         "db": role.db,
         "privileges": describe(privileges),
-        "roles": role_rows(roles),
+        "roles": role_documents(roles),
     }
     if restrictions:
         document["authenticationRestrictions"] = restrictions
@@ -105,7 +111,7 @@ async def update_role(request: Request[Member]) -> Reply:
         roles = read_roles(request, args["roles"], store)
         _check_reach(role, {}, roles)
         _check_circle(store, role, roles)
-        document["roles"] = role_rows(roles)
+        document["roles"] = role_documents(roles)
     if "authenticationRestrictions" in args:
         document["authenticationRestrictions"] = check_restrictions(
             args["authenticationRestrictions"]
@@ -128,7 +134,7 @@ async def change_roles(request: Request[Member]) -> Reply:
         _check_reach(role, {}, changed)
         _check_circle(store, role, changed)
         kept += changed
-    document["roles"] = role_rows(kept)
+    document["roles"] = role_documents(kept)
     with store.unit() as unit:
         unit.put(collection, document)
     return {}
@@ -180,7 +186,7 @@ async def _remove(store: AccountStore, gone: list[Name]) -> None:
                 names = names_in(document)
                 kept = [name for name in names if name not in gone]
                 if len(kept) < len(names):
-                    unit.put(collection, {**document, "roles": role_rows(kept)})
+                    unit.put(collection, {**document, "roles": role_documents(kept)})
         for role in gone:
             unit.remove(collections[ROLES], role.identifier)
 
@@ -191,14 +197,14 @@ async def _remove(store: AccountStore, gone: list[Name]) -> None:
 async def roles_info(request: Request[Member]) -> Reply:
     """Tell of roles: one, several, all of a database."""
     args, store = request.args, store_of(request)
-    names = asked_for(request, "role")
+    names = requested_names(request.target, "role", request.db)
     shows = args.get("showPrivileges")
     if shows == "asUserFragment":
-        found = granted(names or (), store.role)
+        found = effective_roles(names or (), store.role)
         return {
             "userFragment": {
-                "roles": role_rows(names or ()),
-                "inheritedRoles": role_rows(found.roles),
+                "roles": role_documents(names or ()),
+                "inheritedRoles": role_documents(found.roles),
                 "inheritedPrivileges": describe(found.privileges),
                 "inheritedAuthenticationRestrictions": found.restrictions,
             }
@@ -230,11 +236,11 @@ def _shown(store: AccountStore, role: Name, args: Document) -> Document | None:
         return None
     own: list[Any] = document.pop("privileges")
     restrictions = document.pop("authenticationRestrictions", [])
-    found: Granted = granted(names_in(document), store.role)
+    found: EffectiveRoles = effective_roles(names_in(document), store.role)
     row: Document = {
         **document,
         "isBuiltin": builtin is not None,
-        "inheritedRoles": role_rows(found.roles),
+        "inheritedRoles": role_documents(found.roles),
     }
     if args.get("showPrivileges"):
         whole = merge((read_privileges(own) if own else {}, found.privileges))
@@ -245,45 +251,18 @@ def _shown(store: AccountStore, role: Name, args: Document) -> Document | None:
     return row
 
 
-def _row(name: str, run: Any, text: str, *fields: Field) -> Command:
-    return Command(name, run, fields, target="text", writes=True, write_concern=True, help=text)
+def _change(name: str, run: Handler, text: str) -> Command:
+    return Command(name, run, writes=True, write_concern=True, help=text)
 
-
-_ROLES: Final = Field("roles", "array", required=True)
-_PRIVILEGES: Final = Field("privileges", "objects", required=True)
-_RESTRICTIONS: Final = Field("authenticationRestrictions", "array")
 
 COMMANDS = (
-    _row("createRole", create_role, "Make a role.", _PRIVILEGES, _ROLES, _RESTRICTIONS),
-    Command(
-        "dropAllRolesFromDatabase",
-        drop_all_roles,
-        writes=True,
-        write_concern=True,
-        help="Remove the roles of a database.",
-    ),
-    _row("dropRole", drop_role, "Remove a role."),
-    _row("grantPrivilegesToRole", change_privileges, "Let a role do more.", _PRIVILEGES),
-    _row("grantRolesToRole", change_roles, "Give a role what others have.", _ROLES),
-    _row("revokePrivilegesFromRole", change_privileges, "Let a role do less.", _PRIVILEGES),
-    _row("revokeRolesFromRole", change_roles, "Take back what others have.", _ROLES),
-    Command(
-        "rolesInfo",
-        roles_info,
-        (
-            Field("showAuthenticationRestrictions", "safe bool"),
-            Field("showBuiltinRoles", "safe bool"),
-            Field("showPrivileges"),
-        ),
-        read_concern=True,
-        help="Tell of roles.",
-    ),
-    _row(
-        "updateRole",
-        update_role,
-        "Change a role.",
-        Field("privileges", "objects"),
-        Field("roles", "array"),
-        _RESTRICTIONS,
-    ),
+    _change("createRole", create_role, "Create a role."),
+    _change("dropAllRolesFromDatabase", drop_all_roles, "Drop all roles of a database."),
+    _change("dropRole", drop_role, "Drop a role."),
+    _change("grantPrivilegesToRole", change_privileges, "Grant privileges to a role."),
+    _change("grantRolesToRole", change_roles, "Grant roles to a role."),
+    _change("revokePrivilegesFromRole", change_privileges, "Revoke privileges from a role."),
+    _change("revokeRolesFromRole", change_roles, "Revoke roles from a role."),
+    Command("rolesInfo", roles_info, read_concern=True, help="Describe roles."),
+    _change("updateRole", update_role, "Update a role."),
 )

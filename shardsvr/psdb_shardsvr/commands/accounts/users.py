@@ -6,12 +6,19 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
+from psdb_base import certificates
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.filters import compile_filter
-from psdb_server.arguments.fields import Field
 from psdb_server.auth import scram
-from psdb_server.auth.accounts import EXTERNAL, Name, names_in, read_name, role_rows
+from psdb_server.auth.accounts import (
+    EXTERNAL,
+    Name,
+    names_in,
+    read_name,
+    requested_names,
+    role_documents,
+)
 from psdb_server.auth.builtin_roles import builtin_role
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe
@@ -59,6 +66,10 @@ def _credentials(node: Node, name: Name, args: Document) -> Document:
     """Return what is stored of a new password, for each mechanism that the user may use."""
     password = args["pwd"]
     if not password:
+        if scram.SHA_256 in _mechanisms(args):
+            raise MongoError(
+                50687, "Error preflighting UTF-8 conversion: U_STRING_NOT_TERMINATED_WARNING"
+            )
         raise MongoError(Code.BAD_VALUE, "Password cannot be empty")
     stored: Document = {}
     for one in _mechanisms(args):
@@ -69,6 +80,14 @@ def _credentials(node: Node, name: Name, args: Document) -> Document:
         iterations = node.parameters[mechanism.parameter]
         stored[one] = scram.credentials(mechanism, secret, iterations, node.world.secrets)
     return stored
+
+
+def _is_server_subject(node: Node, name: str) -> bool:
+    """Return whether a certificate with this subject would authenticate as a server instead."""
+    try:
+        return node.world.tls is not None and node.world.tls.is_member(certificates.read_name(name))
+    except ValueError:
+        return False
 
 
 async def create_user(request: Request[Member]) -> Reply:
@@ -82,6 +101,12 @@ async def create_user(request: Request[Member]) -> Reply:
     if request.db == EXTERNAL and "pwd" in args:
         raise MongoError(
             Code.BAD_VALUE, "Cannot set the password for users defined on the '$external' database"
+        )
+    if request.db == EXTERNAL and _is_server_subject(request.node, name.name):
+        raise MongoError(
+            Code.BAD_VALUE,
+            "Cannot create an x.509 user with a subjectname that would be recognized as an "
+            "internal cluster member",
         )
     if request.db != EXTERNAL and "pwd" not in args:
         raise MongoError(Code.BAD_VALUE, _NOT_EXTERNAL)
@@ -101,7 +126,7 @@ async def create_user(request: Request[Member]) -> Reply:
     if restrictions:
         document["authenticationRestrictions"] = restrictions
     collection = await store.ready(USERS)
-    document["roles"] = role_rows(read_roles(request, args["roles"], store))
+    document["roles"] = role_documents(read_roles(request, args["roles"], store))
     if store.get(USERS, name) is not None:
         raise MongoError(51003, f'User "{name}" already exists')
     with store.unit() as unit:
@@ -133,7 +158,7 @@ async def update_user(request: Request[Member]) -> Reply:
             args["authenticationRestrictions"]
         )
     if "roles" in args:
-        document["roles"] = role_rows(read_roles(request, args["roles"], store))
+        document["roles"] = role_documents(read_roles(request, args["roles"], store))
     with store.unit() as unit:
         unit.put(collection, document)
     return {}
@@ -187,7 +212,7 @@ async def change_roles(request: Request[Member]) -> Reply:
     document = _existing(store, name, f'Could not find user "{name.name}" for db "{name.db}"')
     changed = read_roles(request, request.args["roles"], store)
     kept = [role for role in names_in(document) if role not in changed]
-    document["roles"] = role_rows([*kept, *changed] if kind == "grantRolesToUser" else kept)
+    document["roles"] = role_documents([*kept, *changed] if kind == "grantRolesToUser" else kept)
     with store.unit() as unit:
         unit.put(collection, document)
     return {}
@@ -200,7 +225,7 @@ async def users_info(request: Request[Member]) -> Reply:
     """Tell of users: one, several, all of a database, all."""
     args, store, target = request.args, store_of(request), request.target
     details = args.get("showPrivileges") or args.get("showAuthenticationRestrictions")
-    names = asked_for(request, "user")
+    names = requested_names(target, "user", request.db)
     if names is None:
         if details:
             raise MongoError(
@@ -219,16 +244,6 @@ async def users_info(request: Request[Member]) -> Reply:
     return {"users": rows}
 
 
-def asked_for(request: Request[Member], field: str) -> list[Name] | None:
-    """Return the names that `usersInfo` or `rolesInfo` asks for, None for all there are."""
-    target = request.target
-    if type(target) is list:
-        return [read_name(one, field, request.db) for one in target]
-    if type(target) is str or (type(target) is dict and "forAllDBs" not in target):
-        return [read_name(target, field, request.db)]
-    return None
-
-
 async def _shown(store: AccountStore, document: Document, args: Document) -> Document:
     credentials = document.pop("credentials")
     if args.get("showCredentials"):
@@ -245,31 +260,14 @@ async def _shown(store: AccountStore, document: Document, args: Document) -> Doc
     if args.get("showAuthenticationRestrictions"):
         document["authenticationRestrictions"] = restrictions or []
     return document | {
-        "inheritedRoles": role_rows(account.granted.roles),
-        "inheritedPrivileges": describe(account.granted.privileges),
-        "inheritedAuthenticationRestrictions": account.granted.restrictions,
+        "inheritedRoles": role_documents(account.effective.roles),
+        "inheritedPrivileges": describe(account.effective.privileges),
+        "inheritedAuthenticationRestrictions": account.effective.restrictions,
     }
 
 
-_ROLES: Final = Field("roles", "array", required=True)
-_SECRET: Final = (
-    Field("pwd", "string"),
-    Field("customData", "object"),
-    Field("digestPassword", "safe bool"),
-    Field("authenticationRestrictions", "array"),
-    Field("mechanisms", "array"),
-)
-
 COMMANDS = (
-    Command(
-        "createUser",
-        create_user,
-        (*_SECRET, _ROLES),
-        target="text",
-        writes=True,
-        write_concern=True,
-        help="Make a user.",
-    ),
+    Command("createUser", create_user, writes=True, write_concern=True, help="Make a user."),
     Command(
         "dropAllUsersFromDatabase",
         drop_all_users,
@@ -277,14 +275,10 @@ COMMANDS = (
         write_concern=True,
         help="Remove the users of a database.",
     ),
-    Command(
-        "dropUser", drop_user, target="text", writes=True, write_concern=True, help="Remove a user."
-    ),
+    Command("dropUser", drop_user, writes=True, write_concern=True, help="Remove a user."),
     Command(
         "grantRolesToUser",
         change_roles,
-        (_ROLES,),
-        target="text",
         writes=True,
         write_concern=True,
         help="Let a user do more.",
@@ -292,32 +286,10 @@ COMMANDS = (
     Command(
         "revokeRolesFromUser",
         change_roles,
-        (_ROLES,),
-        target="text",
         writes=True,
         write_concern=True,
         help="Let a user do less.",
     ),
-    Command(
-        "updateUser",
-        update_user,
-        (*_SECRET, Field("roles", "array")),
-        target="text",
-        writes=True,
-        write_concern=True,
-        help="Change a user.",
-    ),
-    Command(
-        "usersInfo",
-        users_info,
-        (
-            Field("showAuthenticationRestrictions", "safe bool"),
-            Field("showCredentials", "safe bool"),
-            Field("showCustomData", "safe bool"),
-            Field("showPrivileges", "safe bool"),
-            Field("filter", "object"),
-        ),
-        read_concern=True,
-        help="Tell of users.",
-    ),
+    Command("updateUser", update_user, writes=True, write_concern=True, help="Change a user."),
+    Command("usersInfo", users_info, read_concern=True, help="Tell of users."),
 )

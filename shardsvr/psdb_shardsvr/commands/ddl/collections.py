@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
-from bson.binary import Binary
 from bson.int64 import Int64
 
 from psdb_base import bson_codec
@@ -13,16 +12,15 @@ from psdb_base.limits import NAMESPACE_BYTES_MAX
 from psdb_base.namespaces import check_database_name, check_new_namespace
 from psdb_base.values import Document
 from psdb_query.filters.plain import compile_plain
-from psdb_query.stages.touched import foreign_names
-from psdb_server.arguments.fields import CHECKS, Field, type_name
+from psdb_query.stages.namespaces import foreign_names
+from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
-from psdb_server.auth.authorization import may_see
+from psdb_server.auth.listings import may_list_database
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, dropped
-from psdb_shardsvr.catalog.option_fields import COLL_MOD, CREATE
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import (
     ASKED,
@@ -338,7 +336,8 @@ async def list_databases(request: Request[Member]) -> Reply:
     rows: list[Document] = []
     names = set(member.engine.databases())
     if member.replica_set is not None:
-        names.add("local")  # with the oplog, which is made when somebody reads it
+        # MongoDB creates both with the replica set; here their collections appear on first use.
+        names |= {"config", "local"}
     for name in sorted(names):
         collections = member.collections.of_database(request.op, name)
         size = sum(collection.storage_size_bytes for collection in collections)
@@ -346,7 +345,7 @@ async def list_databases(request: Request[Member]) -> Reply:
         row: Document = {"name": name}
         if not args.get("nameOnly"):
             row |= {"sizeOnDisk": Int64(size), "empty": empty}
-        if chosen.matches(row, env) and may_see(request, name):
+        if chosen.matches(row, env) and may_list_database(request, name):
             rows.append(row)
     if args.get("nameOnly"):
         return {"databases": rows}
@@ -354,36 +353,10 @@ async def list_databases(request: Request[Member]) -> Reply:
     return {"databases": rows, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20)}
 
 
-def _flag_or_uuid(value: Any, path: str) -> Any:
-    """Take yes or no, or the id of the collection that may go."""
-    if type(value) is bool:
-        return value
-    if type(value) is Binary:
-        if value.subtype != 4:
-            raise MongoError(
-                Code.INVALID_UUID, "uuid must be a 16-byte binary field with UUID (4) subtype"
-            )
-        return CHECKS["uuid"](value, path)
-    raise MongoError(
-        Code.TYPE_MISMATCH,
-        f"BSON field '{path}' is the wrong type '{type_name(value)}', expected types '[bool, "
-        "binData]'",
-    )
-
-
-_LIST_FIELDS: Final = (
-    Field("filter", "object"),
-    Field("cursor", "object"),
-    Field("nameOnly", "bool"),
-    Field("authorizedCollections", "bool"),
-    Field("includePendingDrops", "safe bool"),
-)
-
 COMMANDS = (
     Command(
         "collMod",
         coll_mod,
-        COLL_MOD,
         writes=True,
         write_concern=True,
         api_v1=True,
@@ -392,25 +365,15 @@ COMMANDS = (
     Command(
         "create",
         create,
-        CREATE,
         writes=True,
         write_concern=True,
         api_v1=True,
         help="Create a collection or a view.",
     ),
-    Command(
-        "drop",
-        drop,
-        (Field("collectionUUID", "uuid"),),
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        help="Drop a collection.",
-    ),
+    Command("drop", drop, writes=True, write_concern=True, api_v1=True, help="Drop a collection."),
     Command(
         "dropDatabase",
         drop_database,
-        target="int",
         writes=True,
         write_concern=True,
         api_v1=True,
@@ -419,7 +382,6 @@ COMMANDS = (
     Command(
         "listCollections",
         list_collections,
-        _LIST_FIELDS,
         api_v1=True,
         secondary_ok=False,
         help="List a database's collections.",
@@ -440,13 +402,6 @@ COMMANDS = (
     Command(
         "renameCollection",
         rename_collection,
-        (
-            Field("to", "string", required=True),
-            Field("dropTarget", _flag_or_uuid, takes_null=True),
-            Field("stayTemp", "bool"),
-            Field("collectionUUID", "uuid"),
-        ),
-        target="string",
         admin_only=True,
         writes=True,
         write_concern=True,

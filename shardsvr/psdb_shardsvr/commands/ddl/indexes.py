@@ -11,6 +11,7 @@ from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import Field, is_number, type_name
 from psdb_server.arguments.numbers import is_nan
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import PROFILE
@@ -68,7 +69,9 @@ async def create_indexes(request: Request[Member]) -> Reply:
         return in_transactions.create_indexes(request, specs)
     while True:
         existed = member.collections.latest(request.op, request.db, name) is not None
-        collection = await member.collections.for_write(request.op, request.db, name)
+        collection = await member.collections.for_write(
+            request.op, request.db, name, Access.METADATA
+        )
         try:
             return await _create_in(request, collection, existed=existed)
         except MongoError as error:
@@ -336,12 +339,6 @@ COMMANDS = (
     Command(
         "createIndexes",
         create_indexes,
-        (
-            Field("indexes", "objects", required=True),
-            Field("commitQuorum", "any"),
-            Field("ignoreUnknownIndexOptions", "safe bool"),
-            Field("collectionUUID", "uuid"),
-        ),
         writes=True,
         write_concern=True,
         api_v1=True,
@@ -350,7 +347,6 @@ COMMANDS = (
     Command(
         "deleteIndexes",
         drop_indexes,
-        (Field("index", "any", required=True),),
         writes=True,
         write_concern=True,
         help="The old name of dropIndexes.",
@@ -358,7 +354,6 @@ COMMANDS = (
     Command(
         "dropIndexes",
         drop_indexes,
-        (Field("index", required=True), Field("collectionUUID", "uuid")),
         writes=True,
         write_concern=True,
         api_v1=True,
@@ -367,12 +362,6 @@ COMMANDS = (
     Command(
         "listIndexes",
         list_indexes,
-        (
-            Field("cursor", "object"),
-            Field("includeIndexBuildInfo", "safe bool"),
-            Field("includeBuildUUIDs", "safe bool"),
-            Field("isTimeseriesNamespace", "bool"),
-        ),
         api_v1=True,
         secondary_ok=False,
         help="List a collection's indexes.",

@@ -236,20 +236,10 @@ async def set_index_commit_quorum(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "filemd5",
-        file_md5,
-        (Field("root"), Field("partialOk", "truth"), Field("md5state")),
-        strict=False,
-        help="Digest a GridFS file.",
-    ),
+    Command("filemd5", file_md5, help="Digest a GridFS file."),
     Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
     Command(
-        "setIndexCommitQuorum",
-        set_index_commit_quorum,
-        (Field("indexNames", "array", required=True), Field("commitQuorum", "any", required=True)),
-        target="string",
-        help="Change the quorum of an index build.",
+        "setIndexCommitQuorum", set_index_commit_quorum, help="Change the quorum of an index build."
     ),
     Command(
         "validateDBMetadata",

@@ -10,7 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.stages.ports import Batch
 from psdb_server.arguments.numbers import at_least
-from psdb_server.auth.ownership import own_rows
+from psdb_server.auth.listings import own_rows
 from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import not_on_view
@@ -110,15 +110,12 @@ def _current_op(member: Member, op: Operation, spec: Any, db: str, name: str | N
             "$currentOp supports targetAllNodes parameter only for sharded clusters",
         )
     rows = operation_rows(member, spec)
-    return own_rows(member, op.connection, rows, everybodys=spec.get("allUsers"))
+    return own_rows(op.grants, rows, all_users=spec.get("allUsers"))
 
 
 def _local_sessions(member: Member, op: Operation, spec: Any, _db: str, _name: str | None) -> Batch:
     return own_rows(
-        member,
-        op.connection,
-        session_rows(member, spec),
-        everybodys=spec.get("allUsers") or spec.get("users"),
+        op.grants, session_rows(member, spec), all_users=spec.get("allUsers") or spec.get("users")
     )
 
 

@@ -11,7 +11,6 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.shard_keys import check_pattern
 from psdb_base.values import Document
 from psdb_server.arguments import numbers
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import not_on_view
@@ -210,33 +209,7 @@ async def _size_of_range(request: Request[Member], collection: Collection) -> tu
 
 
 COMMANDS = (
-    Command(
-        "collStats",
-        coll_stats,
-        (Field("scale", "int"),),
-        secondary_ok=False,
-        help="Sizes of a collection.",
-    ),
-    Command(
-        "dataSize",
-        data_size,
-        (
-            Field("keyPattern", "object"),
-            Field("min", "object"),
-            Field("max", "object"),
-            Field("maxSize", "int"),
-            Field("maxObjects", "int"),
-            Field("estimate", "safe bool"),
-        ),
-        target="text",
-        secondary_ok=False,
-        help="Size of a collection's documents.",
-    ),
-    Command(
-        "dbStats",
-        db_stats,
-        (Field("scale", "int"), Field("freeStorage", "safe bool")),
-        secondary_ok=False,
-        help="Sizes of a database.",
-    ),
+    Command("collStats", coll_stats, secondary_ok=False, help="Sizes of a collection."),
+    Command("dataSize", data_size, secondary_ok=False, help="Size of a collection's documents."),
+    Command("dbStats", db_stats, secondary_ok=False, help="Sizes of a database."),
 )

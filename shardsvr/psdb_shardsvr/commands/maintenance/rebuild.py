@@ -8,14 +8,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_query.numeric import clamp_to_long
+from psdb_server.arguments.collection_options import CAPPED_BYTES_MAX
 from psdb_server.arguments.fields import Field, is_number
 from psdb_server.arguments.kinds import within
 from psdb_server.arguments.namespaces import check_collection_name, check_new_collection_name
 from psdb_server.arguments.numbers import shortest
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.capped import capped_options
 from psdb_shardsvr.catalog.collections import dropped, not_on_view
-from psdb_shardsvr.catalog.option_fields import CAPPED_BYTES_MAX
 from psdb_shardsvr.commands.ddl.indexes import describe_index
 from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
@@ -74,7 +75,7 @@ def rebuild_indexes(collection: Collection) -> None:
 async def _closed(request: Request[Member], name: str) -> tuple[Collection, Latch]:
     """Return a collection that writers wait for until the latch is opened."""
     db = request.db
-    collection = await request.node.collections.ready(request.op, db, name)
+    collection = await request.node.collections.ready(request.op, db, name, Access.METADATA)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"source collection {db}.{name} does not exist")
     if collection.is_view:
@@ -205,9 +206,6 @@ COMMANDS = (
     Command(
         "convertToCapped",
         convert_to_capped,
-        (Field("size"),),
-        target="collection",
-        strict=False,
         writes=True,
         write_concern=True,
         help="Make a collection capped.",

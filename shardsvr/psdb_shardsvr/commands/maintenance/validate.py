@@ -14,7 +14,6 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
-from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
@@ -37,8 +36,11 @@ _APART: Final = (
 """Options that do not go together."""
 
 
-def _check_options(args: Document) -> None:
-    if args.get("metadata") and any(args.get(name) for name in _OPTIONS if name != "metadata"):
+def _check_options(request: Request[Member]) -> None:
+    args = request.args
+    if args.get("metadata") and any(
+        args.get(option.name) for option in request.command.fields if option.name != "metadata"
+    ):
         raise MongoError(
             Code.INVALID_OPTIONS,
             "Running the validate command with { metadata: true } is not supported with any "
@@ -226,7 +228,7 @@ class Validation:
 async def validate(request: Request[Member]) -> Reply:
     """Check that a collection's records, indexes and validator agree."""
     args: dict[str, Any] = request.args
-    _check_options(args)
+    _check_options(request)
     validation = Validation(request, existing_collection(request))
     if not args.get("metadata"):
         await validation.run()
@@ -238,23 +240,6 @@ async def validate(request: Request[Member]) -> Reply:
     return validation.reply() | {"repairMode": "FixErrors" if args.get("repair") else mode}
 
 
-_OPTIONS: Final = (
-    "background",
-    "checkBSONConformance",
-    "enforceFastCount",
-    "fixMultikey",
-    "full",
-    "metadata",
-    "repair",
-)
-
 COMMANDS = (
-    Command(
-        "validate",
-        validate,
-        tuple(Field(name, "truth") for name in _OPTIONS),
-        strict=False,
-        target="collection",
-        help="Check that a collection's records and indexes agree.",
-    ),
+    Command("validate", validate, help="Check that a collection's records and indexes agree."),
 )

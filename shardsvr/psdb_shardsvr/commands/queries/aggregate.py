@@ -6,10 +6,9 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_query.query_shapes import WHOLE_SHAPE
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.output import check_level
-from psdb_server.arguments.fields import Field, is_number
+from psdb_server.arguments.fields import is_number
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.sessions.cursors import Cursor, batch_size_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
@@ -117,25 +116,10 @@ def _collection_name(request: Request[Member]) -> str | None:
     return name_of(request)
 
 
-FIELDS: Final = (
-    Field("pipeline", "pipeline", required=True),
-    Field("explain", "explain"),
-    Field("allowDiskUse", "bool, not null"),
-    Field("cursor", "object, not null"),
-    Field("bypassDocumentValidation", "safe bool"),
-    Field("collation", "object"),
-    Field("hint", "hint"),
-    Field("let", "object"),
-    Field("collectionUUID", "uuid"),
-    Field("fromRouter", "bool"),
-    Field(WHOLE_SHAPE, "string"),
-)
-
 COMMANDS = (
     Command(
         "aggregate",
         aggregate,
-        FIELDS,
         read_concern=True,
         write_concern=True,
         api_v1=True,

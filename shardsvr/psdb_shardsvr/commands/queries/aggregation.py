@@ -10,9 +10,9 @@ from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
+from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.touched import foreign_names
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
@@ -35,6 +35,7 @@ class PipelineSource(BatchSource):
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents."""
+        op.grants = self._ports.op.grants  # Stages open collections as they run.
         self._ports.op = op
         return await super().fetch(op, count)
 
@@ -60,7 +61,7 @@ class Aggregation:
         collation = args.get("collation")
         if collection is not None and collection.is_view and not _tells_of_itself(spec):
             of_view = collection
-            name, prefix, view_collation = member.catalog.resolve_view(request.db, of_view)
+            name, prefix, view_collation = member.collections.resolve_view(request.op, of_view)
             if collation is not None and not same_collation(
                 member.contexts.context(collation).collation,
                 member.contexts.context(view_collation).collation,

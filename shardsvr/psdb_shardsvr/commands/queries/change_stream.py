@@ -48,7 +48,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
             member.change_streams,
             pipeline,
             ports,
-            member.contexts.env(args.get("let")),
+            member.contexts.env(args.get("let"), request.op),
             start,
             is_part=is_part,
         )

@@ -12,7 +12,6 @@ from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.values import MISSING, Document
 from psdb_query.filters import compile_filter
 from psdb_query.filters.plain import refuse_near
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import document_elements
@@ -167,24 +166,13 @@ def _collect(found: dict[bytes, Any], documents: Any, key: str, collation: Any) 
             found.setdefault(order.key(item, collation), item)
 
 
-_QUERY = (Field("query", "object"), Field("hint", "hint"), Field("collation", "object"))
-
 COMMANDS = (
     Command(
-        "count",
-        count,
-        (*_QUERY, Field("limit", "any"), Field("skip", "count"), Field("fields", "any")),
-        target="collection",
-        read_concern=True,
-        api_v1=True,
-        secondary_ok=False,
-        help="Count documents.",
+        "count", count, read_concern=True, api_v1=True, secondary_ok=False, help="Count documents."
     ),
     Command(
         "distinct",
         distinct,
-        (*_QUERY, Field("key", "string", required=True)),
-        target="collection",
         read_concern=True,
         secondary_ok=False,
         help="Distinct values of a field.",

@@ -7,7 +7,6 @@ from typing import cast
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import cursor_elements
@@ -104,23 +103,6 @@ async def kill_cursors(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "getMore",
-        get_more,
-        (
-            Field("collection", "string", required=True),
-            Field("batchSize", "count"),
-            Field("term", "long"),
-        ),
-        target="long",
-        api_v1=True,
-        help="Return the next batch of a cursor.",
-    ),
-    Command(
-        "killCursors",
-        kill_cursors,
-        (Field("cursors", "longs", required=True),),
-        api_v1=True,
-        help="Close cursors.",
-    ),
+    Command("getMore", get_more, api_v1=True, help="Return the next batch of a cursor."),
+    Command("killCursors", kill_cursors, api_v1=True, help="Close cursors."),
 )

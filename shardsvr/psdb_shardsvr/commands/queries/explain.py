@@ -12,10 +12,9 @@ from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
-from psdb_server.arguments.fields import Field
-from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.nested import explained_request
 from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.explain_pipeline import as_find
@@ -29,31 +28,25 @@ VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
 
 async def explain(request: Request[Member]) -> Reply:
     """Explain a find, count, distinct, aggregate, update, delete or findAndModify."""
-    inner = request.target
     verbosity = request.args.get("verbosity", "allPlansExecution")
     if verbosity not in VERBOSITIES:
         raise MongoError(
             Code.BAD_VALUE,
             f"Enumeration value '{verbosity}' for field 'explain.verbosity' is not a valid value.",
         )
-    name = next(iter(inner), "")
+    name = next(iter(request.target), "")
     command = request.node.find_command(name)
     planner = _PLANNERS.get(command.name)
     if planner is None:
         raise MongoError(
             Code.COMMAND_NOT_SUPPORTED, f"Explain failed due to unknown command: {name}"
         )
-    if inner.get("$db", request.db) != request.db:
-        raise MongoError(Code.INVALID_NAMESPACE, "Mismatched $db in explain command.")
-    args = command.field_set.parse(inner, GENERIC_FIELDS)
-    nested = replace(
-        request, command=command, name=name, target=args[command.name], args=args, body=inner
-    )
+    nested = request.once(explained_request)
     request.op.ns = f"{request.db}.{nested.target}"
     if command.name in KINDS:
         apply_query_settings(nested.node.settings, nested, explain=True)
     if command.name == "aggregate":
-        return await explain_aggregate(nested, args, verbosity)
+        return await explain_aggregate(nested, nested.args, verbosity)
     return await _explain_plan(nested, planner, verbosity)
 
 
@@ -232,12 +225,6 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
 
 COMMANDS = (
     Command(
-        "explain",
-        explain,
-        (Field("verbosity", "string"),),
-        target="object",
-        api_v1=True,
-        secondary_ok=False,
-        help="Tell what a command would do.",
+        "explain", explain, api_v1=True, secondary_ok=False, help="Tell what a command would do."
     ),
 )

@@ -12,11 +12,11 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.updates import Update
+from psdb_server.arguments.writes import UPDATE_STATEMENT
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.writes.delete import STATEMENT as DELETE_STATEMENT
-from psdb_shardsvr.commands.writes.update import STATEMENT as UPDATE_STATEMENT
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Execution, Plan, Query, next_records, plan_query
 from psdb_shardsvr.writes import updates

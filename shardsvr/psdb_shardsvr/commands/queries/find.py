@@ -14,8 +14,6 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.filters.plain import refuse_near
 from psdb_query.projection import Projection, compile_projection
-from psdb_query.query_shapes import WHOLE_SHAPE
-from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import Cursor
@@ -31,32 +29,6 @@ from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
 from psdb_shardsvr.writes.selections import NOT_POINTS
 from psdb_store.records.collection import Collection
-
-FIELDS: Final = (
-    Field("filter", "object, not null"),
-    Field("projection", "object, not null"),
-    Field("sort", "object, not null"),
-    Field("hint", "hint"),
-    Field("skip", "count"),
-    Field("limit", "count"),
-    Field("batchSize", "count"),
-    Field("singleBatch", "bool, not null"),
-    Field("max", "object, not null"),
-    Field("min", "object, not null"),
-    Field("returnKey", "bool, not null"),
-    Field("showRecordId", "bool, not null"),
-    Field("tailable", "bool, not null"),
-    Field("oplogReplay", "bool, not null"),
-    Field("noCursorTimeout", "bool, not null"),
-    Field("awaitData", "bool, not null"),
-    Field("allowPartialResults", "bool, not null"),
-    Field("collation", "object, not null"),
-    Field("allowDiskUse", "bool, not null"),
-    Field("let", "object"),
-    Field("collectionUUID", "uuid"),
-    Field(WHOLE_SHAPE, "string"),
-)
-
 
 SORT_MEMORY: Final = "internalQueryMaxBlockingSortMemoryUsageBytes"
 
@@ -400,12 +372,6 @@ async def first_batch(request: Request[Member], source: Any) -> RawReply:
 
 COMMANDS = (
     Command(
-        "find",
-        find,
-        FIELDS,
-        read_concern=True,
-        api_v1=True,
-        secondary_ok=False,
-        help="Find documents.",
+        "find", find, read_concern=True, api_v1=True, secondary_ok=False, help="Find documents."
     ),
 )

@@ -6,14 +6,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.execution.map_reduce import (
-    FIELDS,
-    Job,
-    Output,
-    parse_output,
-    pipeline_of,
-    write_results,
-)
+from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
 from psdb_shardsvr.member import Member
@@ -55,7 +48,6 @@ COMMANDS = (
     Command(
         "mapReduce",
         map_reduce,
-        FIELDS,
         read_concern=True,
         write_concern=True,
         help="Run map and reduce functions in JavaScript.",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -155,13 +154,12 @@ def describe_cache(collection: Collection) -> list[Document]:
 
 
 # MongoDB reads these by hand: other fields are ignored.
-_command = partial(Command, target="collection", strict=False)
 
 COMMANDS = (
-    _command("planCacheClear", clear, help="Forget plans."),
-    _command("planCacheClearFilters", clear_filter, help="Take index filters away."),
-    _command("planCacheListFilters", list_filters, help="List index filters."),
-    _command(
+    Command("planCacheClear", clear, help="Forget plans."),
+    Command("planCacheClearFilters", clear_filter, help="Take index filters away."),
+    Command("planCacheListFilters", list_filters, help="List index filters."),
+    Command(
         "planCacheSetFilter", set_filters, help="Set the indexes that queries of a shape may use."
     ),
 )

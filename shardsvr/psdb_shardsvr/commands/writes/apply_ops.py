@@ -1,7 +1,8 @@
-"""`applyOps`: carry out operations as the oplog has them, which is how `mongorestore` replays one.
+"""`applyOps`: applies oplog entries, which is how `mongorestore` replays an oplog.
 
-Each operation becomes the command that does the same, and takes that command's whole way: the
-client needs its privileges, and it is logged, checked and committed as any other.
+Each entry is executed as the equivalent command, so it is validated, logged and committed like any
+other write. The privileges of all entries are checked before the first one is applied, and the
+commands run with the resulting grants.
 """
 
 from __future__ import annotations
@@ -13,8 +14,13 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
-from psdb_server.arguments.fields import Field
+from psdb_server.arguments.fields import CHECKS, Field
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.auth.grants import Access
+from psdb_server.auth.resources import ANY_ACTION, ANY_RESOURCE, CLUSTER
+from psdb_server.auth.rules import Check, Rule, namespace_of
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.nested import nested_request
 from psdb_shardsvr.member import Member
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
@@ -24,16 +30,15 @@ _FIELDS: Final = frozenset({
     "versionContext", "wall",
 })  # fmt: skip
 _KINDS: Final = ("c", "d", "i", "n", "u")
+_ACTIONS: Final = {"d": ("remove",), "i": ("insert",), "u": ("insert", "update")}
+"""An update inserts the document if it is missing."""
+_BYPASS: Final = "bypassDocumentValidation"
 
 
 async def apply_ops(request: Request[Member]) -> Reply:
     """Apply operations in order, up to the first that fails."""
-    operations = request.target
-    if type(operations) is not list:
-        raise _mistyped("applyOps", "array", operations)
-    _check_all(operations)
     results: list[bool] = []
-    for operation in operations:
+    for operation in request.once(_entries):
         if operation["op"] == "n":
             continue
         try:
@@ -55,8 +60,11 @@ def _mistyped(field: str, wanted: str, value: Any) -> MongoError:
     )
 
 
-def _check_all(operations: list[Any]) -> None:
-    """Raise for what is no operation at all; then nothing is applied."""
+def _entries(request: Request) -> list[Document]:
+    """Return the entries. If one of them is not an oplog entry at all, none is applied."""
+    operations = request.target
+    if type(operations) is not list:
+        raise _mistyped("applyOps", "array", operations)
     for at, operation in enumerate(operations):
         if type(operation) is not dict:
             raise _mistyped(str(at), "object", operation)
@@ -68,13 +76,45 @@ def _check_all(operations: list[Any]) -> None:
             raise MongoError(
                 Code.ILLEGAL_OPERATION, f'op does not contain required "ns" field: {at}'
             )
+        if type(operation["ns"]) is not str:
+            raise MongoError(Code.ILLEGAL_OPERATION, f'"ns" field is not a string: {at}')
         if operation["op"] == "c":
-            verb = next(iter(operation.get("o") or {}), "")
+            verb = next(iter(operation["o"]), "") if type(operation.get("o")) is dict else ""
             if verb not in _COMMANDS and verb not in _NOT_HERE:
                 raise MongoError(
                     Code.BAD_VALUE,
                     f"Enumeration value '{verb}' for field 'commandString' is not a valid value.",
                 )
+    return operations
+
+
+def _require_privileges(request: Request[Member], check: Check) -> None:
+    """Demand `applyOps`, and for each entry the privileges of the equivalent command."""
+    check.require(CLUSTER, "applyOps")
+    entries = request.once(_entries)
+    if not entries:
+        check.require(ANY_RESOURCE, ANY_ACTION)  # as MongoDB does
+    for entry in entries:
+        if entry["op"] == "n":
+            check.require(CLUSTER, "appendOplogNote")
+            continue
+        _check(entry)
+        if "ui" in entry:
+            check.require(CLUSTER, "useUUID")
+        if entry["op"] == "c":
+            nested = nested_request(request, *_command_of(entry))
+            nested.command.rule.requires(nested, check)
+            continue
+        found = None if "ui" not in entry else request.node.engine.catalog.by_uuid.get(_uuid(entry))
+        collection = namespace_of(entry["ns"] if found is None else found.ns)
+        check.require(collection, *_ACTIONS[entry["op"]])
+        check.grants.imply(*collection, Access.READ)  # An insert replaces an existing document.
+        if request.args.get(_BYPASS) or check.has(collection, _BYPASS):
+            check.require(collection, _BYPASS)
+
+
+def _uuid(operation: Document) -> bytes:
+    return bytes(CHECKS["uuid"](operation["ui"], "OplogEntryBase.ui"))
 
 
 def _check(operation: Document) -> None:
@@ -93,10 +133,9 @@ def _check(operation: Document) -> None:
 
 def _located(request: Request[Member], operation: Document) -> Document:
     """Return an operation on documents with the namespace that its collection has by now."""
-    uuid = operation.get("ui")
-    if uuid is None or operation["op"] == "c":
+    if "ui" not in operation or operation["op"] == "c":
         return operation
-    collection = request.node.collections.by_uuid(request.op, bytes(uuid))
+    collection = request.node.collections.by_uuid(request.op, _uuid(operation))
     if collection is None:
         raise MongoError(Code.UNKNOWN_ERROR, "applyOps had one or more errors applying ops")
     return {**operation, "ns": collection.ns}
@@ -108,6 +147,7 @@ async def _run(request: Request[Member], db: str, command: Document) -> Document
     raw = bson_codec.encode(body)
     number = request.message.request_id
     message = Message(build_op_msg(number, 0, raw), number, 0, OP_MSG, 0, raw)
+    message.internal, message.grants = True, request.op.grants
     answer = await request.node.answer(request.connection, message, body)
     assert type(answer) is bytes, "it was asked for an answer"
     reply: Document = bson_codec.decode(answer[BODY_AT:])
@@ -165,13 +205,14 @@ async def _put(
     request: Request[Member], ns: str, query: Document, change: Document, *, upsert: bool = True
 ) -> int:
     db, _, name = ns.partition(".")
+    grants = request.op.grants
     reply = await _run(
         request,
         db,
         {
             "update": name,
             "updates": [{"q": query, "u": change, "upsert": upsert}],
-            "bypassDocumentValidation": True,
+            _BYPASS: grants is None or ((db, name), _BYPASS) in grants.required,
         },
     )
     return int(reply["n"])
@@ -225,22 +266,29 @@ def _apply_to_array(old: list[Any], delta: Document) -> list[Any]:
 # -- changes of the catalog ----------------------------------------------------------------------
 
 
-async def _command(request: Request[Member], operation: Document) -> None:
+def _command_of(operation: Document) -> tuple[str, Document]:
+    """Return the database and the command that are equivalent to a DDL entry."""
     change: Any = operation["o"]
     verb = next(iter(change))
     if verb in _NOT_HERE:
         raise MongoError(
             Code.COMMAND_NOT_SUPPORTED, f"The {verb} operation is not supported in applyOps mode"
         )
-    left_out, done_already = _COMMANDS[verb]
+    # A generic argument could attach the command to the session of another user.
+    left_out = GENERIC_FIELDS.union(_COMMANDS[verb][0])
     command = {name: value for name, value in change.items() if name not in left_out}
     db = operation["ns"].partition(".")[0]
     if verb == "renameCollection":
         db, command["dropTarget"] = "admin", bool(change.get("dropTarget"))
+    return db, command
+
+
+async def _command(request: Request[Member], operation: Document) -> None:
+    db, command = _command_of(operation)
     try:
         await _run(request, db, command)
     except MongoError as error:
-        if error.code not in done_already:
+        if error.code not in _COMMANDS[next(iter(command))][1]:
             raise
 
 
@@ -276,9 +324,11 @@ COMMANDS = (
         (
             Field("allowAtomic", "bool"),
             Field("alwaysUpsert", "bool"),
+            Field(_BYPASS, "safe bool"),
             Field("oplogApplicationMode", "string"),
             Field("preCondition", "array"),
         ),
+        rule=Rule(_require_privileges),
         strict=False,
         writes=True,
         write_concern=True,

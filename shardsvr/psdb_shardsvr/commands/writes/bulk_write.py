@@ -8,14 +8,12 @@ from itertools import groupby, islice
 from operator import is_, methodcaller
 from typing import Any, Final
 
-from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
-from psdb_server.arguments.fields import Field, FieldSet
-from psdb_server.arguments.namespaces import check_collection_name, split_namespace
+from psdb_server.arguments.writes import BulkNamespace, bulk_write_of
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
@@ -29,52 +27,13 @@ from psdb_shardsvr.writes.writer import Writer
 _INSERTS_TOGETHER_MAX: Final = 1024
 _DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
 
-_NAMESPACE: Final = FieldSet(
-    "bulkWrite.nsInfo",
-    (
-        Field("ns", "string", required=True),
-        Field("collectionUUID", "uuid"),
-        Field("encryptionInformation", "object"),
-    ),
-)
-_INSERT: Final = FieldSet(
-    "bulkWrite.ops",
-    (Field("insert", "int", required=True), Field("document", "object", required=True)),
-)
-_UPDATE: Final = FieldSet(
-    "bulkWrite.ops",
-    (
-        Field("update", "int", required=True),
-        Field("filter", "object", required=True),
-        Field("updateMods", "update", required=True),
-        Field("multi", "bool"),
-        Field("upsert", "bool"),
-        Field("arrayFilters", "objects"),
-        Field("hint", "hint"),
-        Field("collation", "object"),
-        Field("constants", "object"),
-        Field("sort", "object"),
-        Field("upsertSupplied", "bool, not null"),
-    ),
-)
-_DELETE: Final = FieldSet(
-    "bulkWrite.ops",
-    (
-        Field("delete", "int", required=True),
-        Field("filter", "object", required=True),
-        Field("multi", "bool"),
-        Field("hint", "hint"),
-        Field("collation", "object"),
-    ),
-)
-
 
 @dataclass(slots=True)
 class _Bulk:
     """One bulkWrite on its way: what to do, what was done."""
 
     request: Request[Member]
-    namespaces: list[tuple[str, str, Any]]
+    namespaces: list[BulkNamespace]
     writer: Writer
     counts: dict[str, int] = field(
         default_factory=lambda: dict.fromkeys(
@@ -85,12 +44,6 @@ class _Bulk:
 
     def on(self, index: int) -> tuple[Request[Member], str]:
         """Return a request for the namespace at `index`, and its collection."""
-        if type(index) not in (int, Int64) or not 0 <= index < len(self.namespaces):
-            raise MongoError(
-                Code.BAD_VALUE,
-                f"BulkWrite ops entry has an invalid nsInfo index {index}. Expected a value "
-                f"between 0 and {len(self.namespaces) - 1}.",
-            )
         db, name, uuid = self.namespaces[index]
         request = self.request
         args = request.args if uuid is None else {**request.args, "collectionUUID": uuid}
@@ -101,36 +54,15 @@ class _Bulk:
 
 async def bulk_write(request: Request[Member]) -> Reply:
     """Run the operations in order; per-operation results come as a cursor."""
-    args = request.args
-    operations = [_parsed(operation) for operation in args["ops"]]
+    operations, namespaces = request.once(bulk_write_of)
     check_batch_size(len(operations))
-    infos = [_NAMESPACE.parse(row) for row in args["nsInfo"]]
-    namespaces = [(*split_namespace(row["ns"]), row.get("collectionUUID")) for row in infos]
-    for db, name, _uuid in namespaces:
-        check_collection_name(db, name)
     bulk = _Bulk(request, namespaces, request.node.writers.for_request(request))
     if bulk.writer.retryable and any(row.get("multi") for row in operations):
         raise MongoError(
             Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
         )
-    for index in dict.fromkeys(next(iter(row.values())) for row in operations):
-        bulk.on(index)
     await _run_all(bulk, operations)
     return await _reply(bulk)
-
-
-def _parsed(operation: Document) -> Document:
-    """Check an operation's fields; a malformed one fails the whole command.
-
-    An insert as drivers write it is returned itself, which tells where its document's bytes are.
-    """
-    kind = next(iter(operation), "")
-    if kind == "insert" and len(operation) == 2 and type(operation[kind]) is int:
-        if type(operation.get("document")) is dict:
-            return operation
-    if kind not in _OPERATIONS:
-        raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
-    return _OPERATIONS[kind].parse(operation)
 
 
 async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
@@ -254,7 +186,6 @@ async def _delete(bulk: _Bulk, index: int, operation: Document) -> Document:
 
 
 _RUNNERS: Final[dict[str, Any]] = {"delete": _delete, "update": _update}
-_OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
 
 
 async def _reply(bulk: _Bulk) -> RawReply:
@@ -284,16 +215,6 @@ COMMANDS = (
     Command(
         "bulkWrite",
         bulk_write,
-        (
-            Field("ops", "objects", required=True),
-            Field("nsInfo", "objects", required=True),
-            Field("ordered", "bool"),
-            Field("errorsOnly", "bool"),
-            Field("bypassDocumentValidation", "safe bool"),
-            Field("bypassEmptyTsReplacement", "bool, not null"),
-            Field("cursor", "object"),
-            Field("let", "object"),
-        ),
         admin_only=True,
         writes=True,
         write_concern=True,

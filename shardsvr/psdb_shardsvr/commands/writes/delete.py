@@ -109,15 +109,6 @@ COMMANDS = (
     Command(
         "delete",
         delete,
-        (
-            Field("deletes", "objects", required=True),
-            Field("ordered", "bool"),
-            Field("let", "object"),
-            # Of all write commands; they change nothing here.
-            Field("bypassDocumentValidation", "safe bool"),
-            Field("collectionUUID", "uuid"),
-            Field("bypassEmptyTsReplacement", "bool, not null"),
-        ),
         writes=True,
         write_concern=True,
         api_v1=True,

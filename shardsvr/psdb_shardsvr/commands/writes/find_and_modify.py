@@ -8,7 +8,6 @@ from psdb_base.errors import Code, MongoError, error_context
 from psdb_base.values import MISSING, Document
 from psdb_query.projection import compile_projection
 from psdb_server.arguments.empty_timestamps import filled_update
-from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.commands.targets import name_of
@@ -127,27 +126,10 @@ async def _remove(
     return {"lastErrorObject": {"n": count}, "value": project(image)}
 
 
-_FIELDS = (
-    Field("query", "object"),
-    Field("fields", "object"),
-    Field("sort", "object"),
-    Field("hint", "hint"),
-    Field("collation", "object"),
-    Field("arrayFilters", "objects"),
-    Field("remove", "safe bool"),
-    Field("update", "update"),
-    Field("upsert", "safe bool"),
-    Field("new", "safe bool"),
-    Field("bypassDocumentValidation", "safe bool"),
-    Field("bypassEmptyTsReplacement", "bool, not null"),
-    Field("let", "object"),
-)
-
 COMMANDS = (
     Command(
         "findAndModify",
         find_and_modify,
-        _FIELDS,
         writes=True,
         write_concern=True,
         api_v1=True,

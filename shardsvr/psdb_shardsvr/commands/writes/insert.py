@@ -6,7 +6,6 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_base.values import Document
-from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
@@ -86,13 +85,6 @@ COMMANDS = (
     Command(
         "insert",
         insert,
-        (
-            Field("documents", "objects", required=True),
-            Field("ordered", "bool"),
-            Field("bypassDocumentValidation", "safe bool"),
-            Field("collectionUUID", "uuid"),
-            Field("bypassEmptyTsReplacement", "bool, not null"),
-        ),
         writes=True,
         write_concern=True,
         api_v1=True,

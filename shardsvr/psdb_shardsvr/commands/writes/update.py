@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.empty_timestamps import filled_update
-from psdb_server.arguments.fields import Field, FieldSet
+from psdb_server.arguments.writes import update_statements
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import write_error
@@ -20,27 +20,11 @@ from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.updates import UpdateResult
 from psdb_shardsvr.writes.writer import Writer
 
-STATEMENT: Final = FieldSet(
-    "update.updates",
-    (
-        Field("q", "object", required=True),
-        Field("u", "update", required=True),
-        Field("c", "object"),
-        Field("multi", "bool"),
-        Field("upsert", "bool"),
-        Field("upsertSupplied", "bool, not null"),
-        Field("collation", "object"),
-        Field("arrayFilters", "objects"),
-        Field("hint", "hint"),
-        Field("sort", "object"),
-    ),
-)
-
 
 async def update(request: Request[Member]) -> Reply:
     """Run update statements in order."""
     name = name_of(request)
-    statements = [STATEMENT.parse(item) for item in request.args["updates"]]
+    statements = request.once(update_statements)
     check_batch_size(len(statements))
     for statement in statements:
         check_stages(statement["u"])
@@ -162,14 +146,6 @@ COMMANDS = (
     Command(
         "update",
         update,
-        (
-            Field("updates", "objects", required=True),
-            Field("ordered", "bool"),
-            Field("bypassDocumentValidation", "safe bool"),
-            Field("collectionUUID", "uuid"),
-            Field("bypassEmptyTsReplacement", "bool, not null"),
-            Field("let", "object"),
-        ),
         writes=True,
         write_concern=True,
         api_v1=True,

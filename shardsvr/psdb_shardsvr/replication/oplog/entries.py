@@ -15,6 +15,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.values import Document
+from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
@@ -98,6 +99,8 @@ def _operation(effect: Effect) -> Document:
         return _command(effect, shown)
     if effect.ns == f"config.{OPLOG_NOTE[0]}" and effect.document:
         return {"op": "n", "ns": "", "o": effect.document.get("data", {})}
+    if effect.ns == f"config.{LOGINS}":  # A monitoring user may read the oplog, but no password.
+        return _note("shard login changed")
     if effect.op == "i":
         return {**shown, "o": effect.document, "o2": effect.document_key}
     if effect.op == "d":

@@ -2,29 +2,31 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import Name
+from psdb_server.auth.authorization import current_account
 from psdb_server.auth.restrictions import admits
 from psdb_server.dispatch.command import Request
 
 
-async def log_in(request: Request, name: Name, restrictions: list[Any]) -> None:
+async def log_in(request: Request, name: Name, stored: Document) -> None:
     """Let a connection be a user's, who has shown to be that."""
     connection = request.connection
     account = await request.node.accounts.account(name)
-    if account is None:
+    if account is None or account.user_id != stored.get("userId"):  # dropped during the exchange
         raise scram.failed()
-    for rows in (restrictions, *account.granted.restrictions):
+    restrictions = stored.get("authenticationRestrictions") or []
+    for rows in (restrictions, *account.effective.restrictions):
         if not admits(rows, connection.peer[0], connection.own_address):
             raise scram.failed()
-    if connection.account is not None and connection.account.name != name:
+    previous = await current_account(request.node, connection)
+    if previous is not None and previous.name != name:
         raise MongoError(
             Code.PROTOCOL_ERROR,
             "Each client connection may only be authenticated once. "
-            f"Previously authenticated as: {connection.account.name}",
+            f"Previously authenticated as: {previous.name}",
         )
     connection.belongs_to(account)
     request.node.has_users = True

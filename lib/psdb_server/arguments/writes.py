@@ -1,0 +1,118 @@
+"""The statements of `update` and `bulkWrite`, parsed once for authorization and execution."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.fields import Field, FieldSet
+from psdb_server.arguments.namespaces import check_collection_name, split_namespace
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.command import Request
+
+UPDATE_STATEMENT: Final = FieldSet(
+    "update.updates",
+    (
+        Field("q", "object", required=True),
+        Field("u", "update", required=True),
+        Field("c", "object"),
+        Field("multi", "bool"),
+        Field("upsert", "bool"),
+        Field("upsertSupplied", "bool, not null"),
+        Field("collation", "object"),
+        Field("arrayFilters", "objects"),
+        Field("hint", "hint"),
+        Field("sort", "object"),
+    ),
+)
+_NAMESPACE: Final = FieldSet(
+    "bulkWrite.nsInfo",
+    (
+        Field("ns", "string", required=True),
+        Field("collectionUUID", "uuid"),
+        Field("encryptionInformation", "object"),
+    ),
+)
+_INSERT: Final = FieldSet(
+    "bulkWrite.ops",
+    (Field("insert", "int", required=True), Field("document", "object", required=True)),
+)
+_UPDATE: Final = FieldSet(
+    "bulkWrite.ops",
+    (
+        Field("update", "int", required=True),
+        Field("filter", "object", required=True),
+        Field("updateMods", "update", required=True),
+        Field("multi", "bool"),
+        Field("upsert", "bool"),
+        Field("arrayFilters", "objects"),
+        Field("hint", "hint"),
+        Field("collation", "object"),
+        Field("constants", "object"),
+        Field("sort", "object"),
+        Field("upsertSupplied", "bool, not null"),
+    ),
+)
+_DELETE: Final = FieldSet(
+    "bulkWrite.ops",
+    (
+        Field("delete", "int", required=True),
+        Field("filter", "object", required=True),
+        Field("multi", "bool"),
+        Field("hint", "hint"),
+        Field("collation", "object"),
+    ),
+)
+_OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
+
+
+def update_statements(request: Request) -> list[Document]:
+    return [UPDATE_STATEMENT.parse(statement) for statement in request.args["updates"]]
+
+
+class BulkNamespace(NamedTuple):
+    db: str
+    name: str
+    uuid: Any
+
+
+class BulkWrite(NamedTuple):
+    """The validated arguments of `bulkWrite`.
+
+    The first field of each operation is its kind, and has a valid index into `namespaces`.
+    """
+
+    operations: list[Document]
+    namespaces: list[BulkNamespace]
+
+
+def bulk_write_of(request: Request) -> BulkWrite:
+    """Validate the operations and namespaces. A malformed one fails the whole command."""
+    operations = [_parse_operation(operation) for operation in request.args["ops"]]
+    namespaces = []
+    for row in map(_NAMESPACE.parse, request.args["nsInfo"]):
+        db, name = split_namespace(row["ns"])
+        check_collection_name(db, name)
+        namespaces.append(BulkNamespace(db, name, row.get("collectionUUID")))
+    for index in dict.fromkeys(next(iter(operation.values())) for operation in operations):
+        if not 0 <= index < len(namespaces):
+            raise MongoError(
+                Code.BAD_VALUE,
+                f"BulkWrite ops entry has an invalid nsInfo index {index}. Expected a value "
+                f"between 0 and {len(namespaces) - 1}.",
+            )
+    return BulkWrite(operations, namespaces)
+
+
+def _parse_operation(operation: Document) -> Document:
+    kind = next(iter(operation), "")
+    # An insert in the drivers' form is returned itself. The member recognizes it by identity and
+    # stores its original bytes.
+    if kind == "insert" and len(operation) == 2 and type(operation[kind]) is int:
+        if type(operation.get("document")) is dict:
+            return operation
+    if kind not in _OPERATIONS:
+        raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
+    return _OPERATIONS[kind].parse(operation)

@@ -1,0 +1,116 @@
+"""Grants: the namespaces and actions that one operation was authorized for.
+
+They are the second line of defense. Authorization records every privilege that it required in the
+operation's `Grants`, and the member that executes the operation refuses to open any collection that
+they do not cover. A privilege rule that overlooks a target thus causes an error, not a leak.
+
+A router sends the grants along with each request that it makes for a user: as an object to a shard
+in the same process, and in the `$audit` field to a remote one. An operation without grants belongs
+to a server, or runs without authentication, and is not restricted.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_query.stages.namespaces import foreign_names
+from psdb_server.arguments.namespaces import BUCKETS
+from psdb_server.auth.accounts import Name, role_documents
+from psdb_server.auth.resources import ANY_RESOURCE, Privilege, matching_patterns
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.operations import Operation
+
+AUDIT_FIELD: Final = "$audit"
+
+
+class Access(Enum):
+    """The purpose for which a collection is opened."""
+
+    METADATA = "metadata"
+    READ = "read"
+    WRITE = "write"
+
+
+_SUFFICIENT: Final = {
+    # An update or a delete reads the documents that it selects.
+    Access.READ: frozenset({"find", "remove", "update", Access.READ.value}),
+    Access.WRITE: frozenset({"insert", "remove", "update", Access.WRITE.value}),
+}
+"""The actions of which each permits an access. Any action permits access to metadata."""
+
+
+class Grants(Struct):
+    """The user of an operation, and what the operation may do on that user's behalf.
+
+    Attributes:
+        roles: All roles of the user, including inherited ones, for `$$USER_ROLES`.
+        required: The user's privileges that authorization relied on. They are checked again when
+            the operation's cursor is resumed or its transaction commits.
+        implied: Access that follows from the command without a privilege of the user, such as
+            reading the source of a view.
+
+    """
+
+    user: Name
+    roles: list[Name]
+    required: list[Privilege]
+    implied: tuple[Privilege, ...] = ()
+
+    def imply(self, db: str, name: str, access: Access) -> None:
+        """Add an internal grant. An empty name stands for the database as a whole."""
+        privilege = (db, name), access.value
+        if privilege not in self.implied:
+            self.implied += (privilege,)
+
+    def imply_view_sources(self, db: str, source: str, pipeline: list[Any]) -> None:
+        """Grant what a view reads. Its user needs a privilege on the view alone."""
+        for other in ((db, source), *foreign_names(pipeline, db)):
+            self.imply(*other, Access.READ)
+
+    def covers(self, db: str, name: str, access: Access) -> bool:
+        sufficient = _SUFFICIENT.get(access)
+        # A time-series collection and its buckets are one collection here.
+        same = (db, name), (db, BUCKETS + name)
+        for resource, action in (*self.required, *self.implied):
+            if (sufficient is None or action in sufficient) and (
+                resource in same or resource in matching_patterns((db, name))
+            ):
+                return True
+        return False
+
+    def audit_field(self) -> Document:
+        """Return the field that carries the grants to a remote shard."""
+        privileges = (*self.required, *self.implied)
+        return {
+            AUDIT_FIELD: {
+                "$impersonatedUser": {"user": self.user.name, "db": self.user.db},
+                "$impersonatedRoles": role_documents(self.roles),
+                "$grants": [[*resource, action] for resource, action in privileges],
+            }
+        }
+
+
+def user_roles(op: Operation | None) -> list[Document]:
+    """Return the value of `$$USER_ROLES` in an operation."""
+    roles = () if op is None or op.grants is None else op.grants.roles
+    return [{"_id": role.identifier, "role": role.name, "db": role.db} for role in roles]
+
+
+def read_audit_field(audit: Any) -> Grants:
+    """Return the grants that a router sent. Raises BadValue (2) for a malformed field."""
+    try:
+        user = audit.get("$impersonatedUser", {"user": "", "db": ""})
+        roles = [Name(row["db"], row["role"]) for row in audit["$impersonatedRoles"]]
+        if "$grants" in audit:
+            required = [((db, name), action) for db, name, action in audit["$grants"]]
+        else:  # A router of version 0.1 sends only the roles.
+            required = [(ANY_RESOURCE, access.value) for access in Access]
+        return Grants(Name(user["db"], user["user"]), roles, required)
+    except (AttributeError, KeyError, TypeError, ValueError):
+        raise MongoError(Code.BAD_VALUE, f"Malformed {AUDIT_FIELD} field") from None

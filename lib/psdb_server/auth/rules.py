@@ -1,0 +1,95 @@
+"""The form of a privilege rule: how a command derives the privileges it requires from a request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
+
+from msgspec import Struct
+
+from psdb_base.errors import Code, MongoError
+from psdb_query.describe import text_of
+from psdb_server.arguments.namespaces import check_collection_name
+from psdb_server.auth.accounts import Account
+from psdb_server.auth.grants import Grants
+from psdb_server.auth.resources import Resource, allows
+from psdb_server.auth.secrets import without_secrets
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.command import Request
+
+_SHOWN_CHARACTERS_MAX: Final = 2000
+
+
+class Check:
+    """The authorization of one request: the only place where privileges are demanded of a user."""
+
+    __slots__ = ("_request", "account", "grants")
+
+    def __init__(self, request: Request, account: Account) -> None:
+        self._request = request
+        self.account = account
+        self.grants = Grants(account.name, account.effective.roles, [])
+
+    def has(self, resource: Resource, *actions: str) -> bool:
+        """Return whether the user has privileges, for rules that offer alternatives."""
+        privileges = self.account.effective.privileges
+        return all(allows(privileges, resource, action) for action in actions)
+
+    def require(self, resource: Resource, *actions: str) -> None:
+        """Add privileges to the grants. Raises Unauthorized (13) if the user lacks one."""
+        for action in actions:
+            if not allows(self.account.effective.privileges, resource, action):
+                self.deny()
+            self.grants.required.append((resource, action))
+
+    def deny(self) -> NoReturn:
+        raise not_authorized(self._request)
+
+
+Requires: TypeAlias = Callable[["Request[Any]", Check], None]
+
+
+class Rule(Struct, frozen=True):
+    """The privileges that a command requires.
+
+    Attributes:
+        requires: Demands them. It reads the validated `Request.target` and `Request.args`, never
+            the raw body, and raises an error for a request whose targets it cannot determine.
+        opens_cursor: The reply may hold a cursor, whose `getMore` requires the same privileges.
+
+    """
+
+    requires: Requires
+    opens_cursor: bool = False
+
+
+PUBLIC: Final = Rule(lambda _request, _check: None)
+"""The command needs no authentication."""
+AUTHENTICATED: Final = Rule(lambda _request, _check: None)
+"""Every authenticated user may run the command."""
+INTERNAL: Final = Rule(lambda _request, check: check.deny())
+"""Only servers of the cluster may send the command, with or without `--auth`."""
+UNDECLARED: Final = Rule(lambda _request, check: check.deny())
+"""The rule of a command that has none, so that an omission fails closed."""
+
+
+def collection_of(request: Request) -> Resource:
+    """Return the collection that the first field names. Raises InvalidNamespace (73)."""
+    return request.db, check_collection_name(request.db, request.target)
+
+
+def namespace_of(text: object) -> Resource:
+    """Return the collection named `db.collection`. Raises InvalidNamespace (73)."""
+    db, _, name = text.partition(".") if type(text) is str else ("", "", "")
+    if not db or not name:
+        raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified '{text}'")
+    return db, name
+
+
+def not_authorized(request: Request) -> MongoError:
+    """Return Unauthorized (13) with MongoDB's message, which shows the command without secrets."""
+    shown = text_of(without_secrets(request.body))[:_SHOWN_CHARACTERS_MAX]
+    return MongoError(
+        Code.UNAUTHORIZED, f"not authorized on {request.db} to execute command {shown}"
+    )

@@ -1,0 +1,40 @@
+"""Commands inside other commands: the target of `explain` and the entries of `applyOps`."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.dispatch.command import Request, in_own_spelling
+
+RequestT = TypeVar("RequestT", bound=Request)
+
+
+def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
+    """Parse a command that runs within the operation of `outer`."""
+    name = next(iter(body), "")
+    command = outer.node.find_command(name)
+    body = in_own_spelling(name, body)
+    args = command.field_set.parse(body, GENERIC_FIELDS)
+    return replace(
+        outer,
+        command=command,
+        name=name,
+        db=db,
+        target=args.get(command.name),
+        args=args,
+        body=body,
+        parsed=None,
+    )
+
+
+def explained_request(request: RequestT) -> RequestT:
+    """Parse the command that `explain` is about."""
+    body = request.target
+    if body.get("$db", request.db) != request.db:
+        raise MongoError(Code.INVALID_NAMESPACE, "Mismatched $db in explain command.")
+    return nested_request(request, request.db, body)

@@ -1,0 +1,62 @@
+"""Every role may run exactly the commands that it may run on MongoDB, on a member and a router."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+import pytest
+
+from integration.access import matrix
+from psdb_base.errors import Code
+from psdb_router.commands.table import ROUTER_COMMANDS
+from psdb_server.auth.builtin_roles import OF_ADMIN, OF_EVERY_DATABASE
+from psdb_server.auth.rules import INTERNAL, PUBLIC
+from psdb_server.dispatch.command import ALIASES
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+
+ROWS = matrix.read_rows()
+ABSENT = {Code.COMMAND_NOT_FOUND, Code.NOT_IMPLEMENTED}
+
+
+def test_roles_and_commands(guarded, root):
+    is_router = root.admin.command("hello").get("msg") == "isdbgrid"
+    matrix.create_users(root)
+    wrong, compared = [], 0
+    with ExitStack() as stack:
+        clients = {
+            role: stack.enter_context(matrix.connect(guarded.port, role)) for role in matrix.ROLES
+        }
+        for row in ROWS:
+            expected = row.router if is_router else row.member
+            if expected is None:
+                continue
+            codes = {role: matrix.error_code(client, row) for role, client in clients.items()}
+            if codes["nothing"] in ABSENT:
+                continue
+            compared += 1
+            allowed = {role for role, code in codes.items() if code != Code.UNAUTHORIZED}
+            if allowed != expected:
+                extra, missing = sorted(allowed - expected), sorted(expected - allowed)
+                wrong.append(f"{row.text}: allows {extra}, denies {missing}")
+    assert not wrong, "\n".join(wrong)
+    assert compared > 270
+
+
+def test_matrix_has_every_built_in_role():
+    assert set(matrix.DATABASE_ROLES) == set(OF_EVERY_DATABASE)
+    assert set(matrix.ADMIN_ROLES) == set(OF_ADMIN)
+
+
+@pytest.mark.parametrize("table", [MEMBER_COMMANDS, ROUTER_COMMANDS], ids=["member", "router"])
+def test_matrix_has_every_command(table):
+    recorded = {ALIASES.get(name := next(iter(row.command)), name) for row in ROWS}
+    commands = {
+        name
+        for name, command in table.items()
+        if command.run is not None
+        and command.rule is not PUBLIC
+        and command.rule is not INTERNAL
+        and not (command.test_only or name.startswith("_psdb"))
+    }
+    # These two would end the recording; test_revocation.py and test_users.py cover them.
+    assert commands - recorded == {"logout", "shutdown"}
