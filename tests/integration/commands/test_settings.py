@@ -14,9 +14,9 @@ from pymongo.errors import ExecutionTimeout, OperationFailure, WriteConcernError
 from support.servers import RawClient, Server
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MongoClient[Any]]:
-    """Give a cluster whose settings may be changed."""
+    """A private cluster, because some settings cannot be returned to their defaults."""
     server = Server.up(tmp_path_factory.mktemp("settings") / "data")
     with server, MongoClient(server.uri) as client:
         yield client

@@ -25,7 +25,7 @@ from psdb_query.sorting import TopK, compile_sort, key_values
 from psdb_query.stages.table import STAGES
 from psdb_query.windows.table import FUNCTIONS
 from support.agg_kit import Case, case, encoded, run_case
-from support.slices import examples
+from support.slices import examples, size
 from support.strategies import bson_values
 
 Doc = dict[str, Any]
@@ -85,7 +85,7 @@ def test_sort_of_scalars_is_compare(values: list[Any], direction: int) -> None:
     st.lists(st.one_of(FINITE, st.just(float("nan"))), min_size=1, max_size=3000),
     st.sampled_from([1, -1]),
 )
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=size(10, 30), deadline=None)
 def test_top_k_over_many_batches(values: list[Any], direction: int) -> None:
     docs = [{"v": value, "n": at} for at, value in enumerate(values * 3)]
     sorter = compile_sort({"v": direction}, CTX)

@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from psdb_base import bson_codec, diff
+from support.slices import size
 from support.strategies import bson_documents, bson_values, names
 
 BIG = "x" * 400
@@ -98,7 +99,7 @@ def test_apply_gives_the_new_document(pair: tuple[dict[str, Any], dict[str, Any]
 
 
 @given(changed())
-@settings(max_examples=30)
+@settings(max_examples=size(10, 30))
 def test_a_diff_omits_unchanged_values(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
     padding = "x" * 40_000
     old, new = ({"pad": padding, **doc} for doc in pair)

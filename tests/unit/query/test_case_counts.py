@@ -16,5 +16,6 @@ def test_cases_of_the_query_language() -> None:
     assert count("query") >= 2500
 
 
+@pytest.mark.slow
 def test_cases_of_aggregation() -> None:
     assert count("aggregation") >= 800

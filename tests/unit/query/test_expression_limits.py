@@ -65,6 +65,7 @@ LIMITED: list[tuple[Any, int]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("spec", "code"), LIMITED)
 @pytest.mark.timeout(20)
 def test_unbounded_growth_is_rejected(spec: Any, code: int) -> None:
@@ -100,6 +101,7 @@ def test_an_update_that_doubles_is_refused() -> None:
     assert error.value.code == Code.EXCEEDED_MEMORY_LIMIT
 
 
+@pytest.mark.slow
 def test_steps_are_counted_and_can_end_an_evaluation() -> None:
     inner = {"$map": {"input": {"$range": [0, 1000]}, "as": "b", "in": {"$add": ["$$b", "$x"]}}}
     spec = {"$size": {"$map": {"input": {"$range": [0, 1000]}, "in": {"$size": inner}}}}

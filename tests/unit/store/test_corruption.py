@@ -89,6 +89,7 @@ def flips(request):
     return flipped
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_refused_or_cut(store, flips):
     """The journal ends with a note that all is durable: only damage to that note is cut."""
     disk, states, data = store

@@ -72,6 +72,7 @@ def test_files_are_private_and_lines_are_json(tmp_path: Path) -> None:
     real_run(again)
 
 
+@pytest.mark.slow
 def test_blanks_are_there_only_while_it_is_busy(tmp_path: Path) -> None:
     options = StoreOptions(background=False, idle_seconds=60, segment_bytes=20_000)
 

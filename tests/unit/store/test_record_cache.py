@@ -19,6 +19,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import CACHE_BYTES, DOCUMENT_CACHE, EvictedRecord
 from psdb_world.ports import World
 from support.simdisk import SimDisk
+from support.slices import sample
 from support.store_kit import DBPATH, by_id, check_consistent, open_engine, put, run, state_of
 
 DATA = f"{DBPATH}/data/db/c/00000001.jsonl"
@@ -196,6 +197,7 @@ def test_neither_cache_nor_tables_keep_the_room_of_what_is_gone(how):
     run(scenario, SimDisk())
 
 
+@pytest.mark.slow
 def test_superseded_records_are_forgotten_by_the_bound() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=10**6)
@@ -213,7 +215,8 @@ def test_superseded_records_are_forgotten_by_the_bound() -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sample(range(6), 2))
 def test_memory_indexes_and_restarts_change_no_answer(seed: int) -> None:
     """The same random operations, with and without each of them, give the same documents."""
     results = [

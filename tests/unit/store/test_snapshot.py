@@ -15,6 +15,7 @@ from psdb_store.files import snapshot
 from psdb_store.log.lines import PREFIX_BYTES, seal
 from psdb_world.ports import World
 from support.simdisk import SimDisk
+from support.slices import sample
 from support.store_kit import DBPATH, check_consistent, open_engine, run, state_of
 from support.store_workload import INDEXES, Workload
 
@@ -50,7 +51,7 @@ async def _other(world: World, seed: int) -> tuple[World, Engine]:
     return other, await open_engine(other, alone=False)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", sample(range(4), 2))
 def test_the_store_is_the_snapshot_and_goes_on_behind_it(seed: int) -> None:
     async def main(world: World) -> None:
         leader = await _leader(world, seed)

@@ -18,6 +18,7 @@ from psdb_store.transactions.transaction import Transaction
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_world.ports import World
 from support.simdisk import SimDisk
+from support.slices import sample
 from support.store_kit import check_consistent, open_engine, put, run
 
 SESSION = SessionId(b"s" * 16)
@@ -61,7 +62,7 @@ def seen(transaction: Transaction, c: Collection, *, reverse: bool, limit: int) 
     return {"natural": natural, "index": by_index}
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", sample(range(20), 5))
 def test_it_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
     """Whatever is written beside it: by every way, in both directions, in batches of any size."""
     chance = random.Random(seed)

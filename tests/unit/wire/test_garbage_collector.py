@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[3]
 
 PROGRAM = """
@@ -34,6 +36,7 @@ print(max(looked_at), gc.collect())
 """
 
 
+@pytest.mark.slow
 def test_growing_data_are_set_apart_and_garbage_is_not() -> None:
     """The collector never has many containers to look at, and what it set apart is in use."""
     done = subprocess.run(
