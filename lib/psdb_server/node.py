@@ -29,6 +29,7 @@ from psdb_server.auth.accounts import Accounts
 from psdb_server.auth.held_grants import HeldGrants
 from psdb_server.auth.time_proofs import TimeProofs
 from psdb_server.diagnostics import verbosity
+from psdb_server.diagnostics.slow_queries import SlowQueries
 from psdb_server.dispatch import exhaust, replies, templates
 from psdb_server.dispatch.command import (
     ALIASES,
@@ -115,6 +116,7 @@ class Node:
         verbosity.apply(self.parameters[COMPONENTS], world.log)
         self.logs_all = self.log.wants(1)
         self.operations = Operations(world.clock)
+        self.slow_queries = SlowQueries()
         self.cursors = Cursors(world.clock, world.random)
         self.sessions = LogicalSessions(world.clock, self.parameters["maxSessions"])
         self.fail_points = FailPoints(world.random)
@@ -400,6 +402,7 @@ class Node:
             attr |= {"ok": 0, "errName": error.code_name, "errCode": error.code}
         attr |= {"reslen": len(raw or b""), "durationMillis": micros // 1000}
         log.info(51803, "Slow query", **attr)
+        self.slow_queries.add(self.world.clock.now_ms(), attr, op.origin or op.command)
 
     def slow_fields(self, op: Operation) -> Document:  # noqa: ARG002 -- a member knows more
         """Return what a role knows of how an operation ran."""

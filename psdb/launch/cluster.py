@@ -48,6 +48,8 @@ class LocalCluster:
         for member in self.members:
             member.connect = self._connect
         self.router = self.make_router(world, options)
+        for member in self.members:  # as with the log, only the router can serve it to clients
+            member.slow_queries = self.router.slow_queries
 
     @property
     def members(self) -> list[Member]:

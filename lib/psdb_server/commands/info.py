@@ -60,13 +60,15 @@ async def get_cmd_line_opts(request: Request) -> Reply:
 
 
 async def get_log(request: Request) -> Reply:
-    """Return recent log lines (`global`) or the warnings of the start."""
+    """Return recent log lines, the startup warnings, or PSDB's own `slowQueries`."""
     if request.target == "*":
         return {"names": ["global", "startupWarnings"]}
     if request.target == "global":
         lines = request.node.world.log.recent()
     elif request.target == "startupWarnings":
         lines = request.node.world.log.warnings()
+    elif request.target == "slowQueries":
+        lines = request.node.slow_queries.lines()
     else:
         raise MongoError(Code.OPERATION_FAILED, f"No log named '{request.target}'")
     return {"totalLinesWritten": len(lines), "log": lines}

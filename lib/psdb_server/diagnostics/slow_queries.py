@@ -1,0 +1,62 @@
+"""The latest slow operations with their filters, which `getLog: "slowQueries"` returns.
+
+PSDB's log never contains user data, so its "Slow query" lines have only the command's name. These
+copies stay in memory, and have the command's filter and sort as MongoDB's log lines do.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from typing import Any, Final
+
+from psdb_base import bson_codec, extjson
+from psdb_base.values import Document
+
+ENTRIES_MAX: Final = 200
+COMMAND_BYTES_MAX: Final = 4096
+_QUERY_FIELDS: Final = {
+    "aggregate": ("pipeline", "collation"),
+    "count": ("query", "collation"),
+    "delete": ("q", "collation"),
+    "distinct": ("query", "collation"),
+    "find": ("filter", "sort", "collation"),
+    "findAndModify": ("query", "sort", "collation"),
+    "update": ("q", "sort", "collation"),
+}
+"""The fields that select documents. Inserted documents and passwords are never recorded."""
+_STATEMENTS: Final = {"delete": "deletes", "update": "updates"}
+
+
+class SlowQueries:
+    """A ring buffer of "Slow query" entries."""
+
+    def __init__(self) -> None:
+        self._entries: deque[tuple[int, Document, bytes]] = deque(maxlen=ENTRIES_MAX)
+
+    def add(self, now_ms: int, attr: Document, command: Document) -> None:
+        """Record a log line's attributes. For a `getMore`, `command` is the originating one."""
+        self._entries.append((now_ms, attr, _query_of(command)))
+
+    def lines(self) -> list[str]:
+        """Return the entries as JSON lines, oldest first. The query is in `attr.query`."""
+        lines = []
+        for now_ms, attr, raw in self._entries:
+            line = {"t": {"$date": {"$numberLong": str(now_ms)}}, "msg": "Slow query"}
+            query = json.loads(extjson.document_line(raw, bson_codec.decode(raw)))
+            lines.append(json.dumps({**line, "attr": {**attr, "query": query}}))
+        return lines
+
+
+def _query_of(command: Document) -> bytes:
+    """Return the selecting fields as BSON. A batch of writes is represented by its first one."""
+    name = next(iter(command), "")
+    source: Any = command
+    if name in _STATEMENTS:
+        statements = command.get(_STATEMENTS[name])
+        source = statements[0] if isinstance(statements, list) and statements else None
+    if isinstance(source, bytes):
+        source = bson_codec.decode(source)
+    fields = _QUERY_FIELDS.get(name, ()) if isinstance(source, dict) else ()
+    raw = bson_codec.encode({field: source[field] for field in fields if field in source})
+    return raw if len(raw) <= COMMAND_BYTES_MAX else bson_codec.encode({"truncated": True})
