@@ -20,16 +20,26 @@ def main(argv: list[str] | None = None) -> int:
     if sys.platform == "win32":
         sys.stderr.write("psdb runs on Linux and macOS; Windows is not supported yet\n")
         return EXIT_BAD_OPTIONS
-    from psdb.cli.options import parse
+    from psdb.cli.options import build_parser, parse
     from psdb.cli.passwords import hide_passwords
     from psdb.cli.server_options import DEFAULT_PORTS
-    from psdb.tools.connecting import set_client_options
 
     arguments = sys.argv[1:] if argv is None else argv
+    if not arguments:
+        build_parser().print_help(sys.stderr)
+        return EXIT_BAD_OPTIONS
     hide_passwords(arguments)
     options = parse(arguments)
     if options.command in DEFAULT_PORTS:
         return _run_server(options, arguments)
+    from psdb.cli.failures import run_tool
+
+    return run_tool(_dispatch_tool, options)
+
+
+def _dispatch_tool(options: argparse.Namespace) -> int:
+    from psdb.tools.connecting import set_client_options
+
     set_client_options(options)
     if options.command in ("backup", "export", "import", "restore", "sync"):
         return _run_data_tool(options)

@@ -118,6 +118,7 @@ def _add_up(commands: Any) -> None:
         )
     group.add_argument(
         "--replset",
+        "--replSet",
         metavar="NAME",
         default="",
         help="start a replica set with this name instead of a sharded cluster",

@@ -7,7 +7,8 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from psdb.cli import recovery_bar
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
+from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, data_directory, first_user, metrics
@@ -139,10 +141,10 @@ async def _serve(
     )
     try:
         port = await _listen(server, options, front)
-    except OSError as error:
+    except _ListenError as error:
         log.bind(component="NETWORK").error(23024, "Failed to set up listener", error=str(error))
         output.flush()
-        print_error(f"cannot listen on port {options.port}: {error}")
+        print_error(str(error))
         await servers.stop()
         return EXIT_CANNOT_LISTEN
     servers.set_port(port)
@@ -297,12 +299,27 @@ async def _listen(server: Server, options: argparse.Namespace, front: Node) -> i
     addresses = ["0.0.0.0"] if options.bind_ip_all else options.bind_ip.split(",")  # noqa: S104
     port = options.port
     for address in addresses:
-        port = await server.listen(address.strip(), port)
+        with _listening("--port", port):
+            port = await server.listen(address.strip(), port)
         if options.command == "router" and options.sharedPort:
-            await server.listen(address.strip(), options.sharedPort, shared=True)
+            with _listening("--sharedPort", options.sharedPort):
+                await server.listen(address.strip(), options.sharedPort, shared=True)
     if options.metricsPort is not None:
-        await metrics.listen(front, [address.strip() for address in addresses], options.metricsPort)
+        with _listening("--metricsPort", options.metricsPort):
+            await metrics.listen(front, [name.strip() for name in addresses], options.metricsPort)
     return int(port)
+
+
+class _ListenError(Exception):
+    """A listener cannot be opened. The message names its port and flag."""
+
+
+@contextmanager
+def _listening(flag: str, port: int) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise _ListenError(describe_listen_error(error, flag, port)) from error
 
 
 def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:

@@ -16,7 +16,7 @@ from bson.errors import InvalidId
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 from pymongo.collection import Collection
-from pymongo.errors import CollectionInvalid
+from pymongo.errors import CollectionInvalid, OperationFailure
 
 from psdb.cli.columns import columns
 from psdb.shell.lambdas import compile_filter
@@ -76,9 +76,28 @@ def create(session: Session, text: str) -> Iterator[str]:
 
 
 def use(session: Session, text: str) -> Iterator[str]:
-    """Switch to a collection. A new one is created by its first insert."""
+    """Switch to a collection or an existing database. The first insert creates a collection."""
+    if _names_database(session, text):
+        text += "."
     _select(session, text)
-    yield f"using {session.db}.{session.collection}"
+    if session.collection:
+        yield f"using {session.db}.{session.collection}"
+    else:
+        yield f"using the database {session.db}; choose a collection with: use NAME"
+
+
+def _names_database(session: Session, name: str) -> bool:
+    """Return whether a name is that of a database, and not of a collection in the current one."""
+    if "." in name or (name == session.db and not session.collection):
+        return False  # after `use shop`, a second one selects the collection shop.shop
+    if name not in session.client.list_database_names():
+        return False
+    try:
+        return name not in session.client[session.db].list_collection_names(
+            authorizedCollections=True
+        )
+    except OperationFailure:  # the user has no access to the current database
+        return True
 
 
 def list_(session: Session, _text: str) -> Iterator[str]:

@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from bson.errors import BSONError
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-from psdb.cli.messages import error_summary
+from psdb.cli.failures import describe
 from psdb.shell.commands import COMMANDS, Session
 from psdb.tools.connecting import arguments
 
@@ -31,6 +32,7 @@ def run(options: argparse.Namespace) -> int:
         appname="psdb shell",
         **arguments(),
     ) as client:
+        client.admin.command("ping")  # fails at once, instead of at the first command
         session = Session(client, list(options.addresses))
         if interactive:
             session.confirm = _confirm
@@ -53,9 +55,9 @@ def _execute(session: Session, line: str) -> bool:
             raise ValueError(f"unknown command {name}; type `help` for a list")
         for text in command(session, rest.strip()):
             sys.stdout.write(f"{text}\n")
-    except (PyMongoError, ValueError) as error:
+    except (BSONError, OverflowError, PyMongoError, ValueError) as error:
         sys.stdout.flush()
-        sys.stderr.write(f"{error_summary(error)}\n")
+        sys.stderr.write(f"{describe(error)}\n")
         return False
     except KeyboardInterrupt:
         sys.stdout.write("\n")

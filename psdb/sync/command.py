@@ -10,8 +10,6 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
-from pymongo.errors import PyMongoError
-
 from psdb.sync.job import (
     COMMIT,
     COMMIT_STOPPED,
@@ -123,7 +121,7 @@ def run(options: argparse.Namespace) -> int:
             code: int = _ACTIONS[action](Job.read(directory), directory, options)
             return code
         return _run_job(_load_or_create(options, directory), directory)
-    except (OSError, PyMongoError, SyncError) as error:
+    except SyncError as error:
         say(str(error))
         return 1
     except KeyboardInterrupt:

@@ -26,7 +26,6 @@ import orjson
 
 from psdb.cli.progress import Progress
 from psdb.tools.connecting import arguments
-from psdb_base.errors import MongoError
 from psdb_store.files.manifest import files_of, is_data_path
 from psdb_world.real import real_world
 
@@ -46,8 +45,6 @@ class BackupError(Exception):
 
 def backup(directory: str, uri: str, dbpath: str | None) -> int:
     """Back up the server at `uri`, or the stopped one in `dbpath`. Return the exit code."""
-    from pymongo.errors import PyMongoError
-
     target = Path(directory)
     try:
         _check_empty(target)
@@ -60,7 +57,7 @@ def backup(directory: str, uri: str, dbpath: str | None) -> int:
             "members": members,
         }
         _write(target / INDEX, orjson.dumps(index) + b"\n")
-    except (BackupError, MongoError, OSError, PyMongoError) as error:
+    except BackupError as error:
         sys.stderr.write(f"psdb backup: {error}\n")
         return 1
     sys.stdout.write(f"backed up {', '.join(members)} to {target}\n")
@@ -246,7 +243,7 @@ def restore(directory: str, dbpath: str) -> int:
             into = target / name if index["cluster"] else target
             documents = asyncio.run(_restore_member(source / name, into))
             sys.stdout.write(f"restored {documents} documents to {into}\n")
-    except (BackupError, MongoError, OSError) as error:
+    except BackupError as error:
         sys.stderr.write(f"psdb restore: {error}\n")
         return 1
     return 0

@@ -28,7 +28,7 @@ def initiate(
     """Initiate the replica sets, add the shards if a router is given, and return the exit code."""
     try:
         asyncio.run(_initiate(config, shards, router, timeout_seconds))
-    except (BootstrapTimeoutError, OSError, PyMongoError) as error:
+    except BootstrapTimeoutError as error:
         print_error(str(error), "psdb initiate")
         return EXIT_FAILED
     return 0

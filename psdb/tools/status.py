@@ -15,6 +15,7 @@ from pymongo.database import Database
 from pymongo.errors import PyMongoError
 
 from psdb.cli.columns import columns
+from psdb.cli.failures import describe
 from psdb.cli.messages import error_summary, format_duration, print_error, print_line
 from psdb.launch import access_warning
 from psdb.tools import topology
@@ -54,7 +55,7 @@ def collect_from_first(addresses: list[str]) -> Document | None:
         try:
             return collect(address)
         except PyMongoError as error:
-            print_error(f"{address}: {error_summary(error)}", "psdb status")
+            print_error(describe(error), "psdb status")
     return None
 
 

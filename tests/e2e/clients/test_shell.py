@@ -134,3 +134,19 @@ def test_errors_do_not_end_the_shell(server: Server) -> None:
     assert len(told) == 5
     assert "choose a collection first" in told[0]
     assert "unknown command nonsense" in told[1]
+
+
+def test_use_switches_to_an_existing_database(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.bakery.loaves.insert_one({"_id": 1})
+        client.loaves.other.insert_one({"_id": 2})
+        done = typed(server, "use bakery", "use loaves", "read 1", "use fresh.", "use rolls")
+        client.drop_database("bakery")
+        client.drop_database("loaves")
+    assert done.stdout.splitlines() == [
+        "using the database bakery; choose a collection with: use NAME",
+        "using bakery.loaves",
+        '{"_id": 1}',
+        "using the database fresh; choose a collection with: use NAME",
+        "using fresh.rolls",
+    ]
