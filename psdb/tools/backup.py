@@ -91,20 +91,13 @@ def _from_server(target: Path, uri: str) -> list[str]:
             with Progress("psdb backup", _bytes_of(pinned)) as progress:
                 _copy_member(admin.command, target / SINGLE, {}, pinned[SINGLE], progress)
             return [SINGLE]
-        names = ["config"]
-        for row in admin.command("listShards")["shards"]:
-            if "engine" in row:
-                sys.stderr.write(
-                    f"psdb backup: shard {row['_id']} was skipped: back it up with the tools of "
-                    f"{row['engine']['name']}\n"
-                )
-            elif row["_id"] not in names:
-                names.append(row["_id"])
-        admin.command("fsync", lock=True)
-        try:
-            pinned = {name: admin.command("_psdbBackupBegin", member=name) for name in names}
-        finally:
-            admin.command("fsyncUnlock")
+        begun = admin.command("_psdbBackupBegin")
+        for shard, engine in begun["skipped"].items():
+            sys.stderr.write(
+                f"psdb backup: shard {shard} was skipped: back it up with the tools of {engine}\n"
+            )
+        pinned = begun["members"]
+        names = list(pinned)
         with Progress("psdb backup", _bytes_of(pinned)) as progress:
             for name in names:
                 _copy_member(admin.command, target / name, {"member": name}, pinned[name], progress)

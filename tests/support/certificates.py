@@ -6,6 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+
+from psdb_base.certificates import _SHORT_NAMES
 
 
 @dataclass(frozen=True)
@@ -40,3 +45,25 @@ class Authority:
         )
         path.chmod(0o600)
         return str(path)
+
+    def issue_for(self, name: str, subject: str) -> None:
+        """Like `issue`, for a client certificate with any subject, as OpenSSL prints it."""
+        names = {short: x509.ObjectIdentifier(oid) for oid, short in _SHORT_NAMES.items()}
+        issuer = x509.load_pem_x509_certificate(self.authority.cert_pem.bytes())
+        key_pem = self.authority.private_key_pem.bytes()
+        key = load_pem_private_key(key_pem, None)
+        certificate = (
+            x509.CertificateBuilder(
+                issuer_name=issuer.subject,
+                subject_name=x509.Name.from_rfc4514_string(subject, names),
+                public_key=key.public_key(),
+                serial_number=2,
+                not_valid_before=issuer.not_valid_before_utc,
+                not_valid_after=issuer.not_valid_after_utc,
+            )
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False
+            )
+            .sign(key, SHA256())
+        )
+        (self.folder / f"{name}.pem").write_bytes(key_pem + certificate.public_bytes(Encoding.PEM))

@@ -52,8 +52,6 @@ def _bulk_write(request: Request, check: Check) -> None:
 
 
 def _aggregate(request: Request, check: Check) -> None:
-    if request.args.get("fromRouter"):  # It disables the checks on the position of stages.
-        check.deny()
     source = collection_of(request) if type(request.target) is str else (request.db, "")
     require_pipeline(request, check, source, request.args["pipeline"])
 

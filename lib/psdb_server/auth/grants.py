@@ -68,10 +68,11 @@ class Grants(Struct):
         if privilege not in self.implied:
             self.implied += (privilege,)
 
-    def imply_view_sources(self, db: str, source: str, pipeline: list[Any]) -> None:
+    def imply_view_sources(self, db: str, view: str, source: str, pipeline: list[Any]) -> None:
         """Grant what a view reads. Its user needs a privilege on the view alone."""
+        access = Access.READ if self.covers(db, view, Access.READ) else Access.METADATA
         for other in ((db, source), *foreign_names(pipeline, db)):
-            self.imply(*other, Access.READ)
+            self.imply(*other, access)
 
     def covers(self, db: str, name: str, access: Access) -> bool:
         sufficient = _SUFFICIENT.get(access)

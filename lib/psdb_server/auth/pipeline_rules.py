@@ -28,6 +28,8 @@ def require_pipeline(request: Request, check: Check, source: Resource, pipeline:
             require_output(request, check, resource, *_output_actions(use))
         elif use.stage in SOURCE_STAGES:
             SOURCE_STAGES[use.stage](request, check, resource, use.spec)
+            if use.collection and STAGES[use.stage].collectionless:
+                check.require(resource, "find")  # The collection is opened before that is refused.
         else:
             check.deny()
 

@@ -232,7 +232,7 @@ async def _read_view(
     """Read the matching documents of a view on sharded collections by running its pipeline."""
     passthrough = ports.passthrough
     if ports.op.grants is not None:
-        ports.op.grants.imply_view_sources(db, view["ns"].partition(".")[2], view["pipeline"])
+        ports.op.grants.imply_view_sources(db, name, view["ns"].partition(".")[2], view["pipeline"])
     given, default = passthrough.body.get("collation"), view.get("collation")
     if (Compiled.parse(given) if given else None) != (Compiled.parse(default) if default else None):
         raise MongoError(

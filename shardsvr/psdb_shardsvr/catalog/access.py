@@ -71,10 +71,10 @@ class CollectionAccess:
         self, op: Operation, view: Collection
     ) -> tuple[str, list[Any], Document | None]:
         """Return the source, pipeline and collation of a view, and grant access to its sources."""
-        self.check_granted(op, view.db, view.name, Access.READ)
+        self.check_granted(op, view.db, view.name, Access.METADATA)
         source, pipeline, collation = self._catalog.resolve_view(view.db, view)
         if op.grants is not None:
-            op.grants.imply_view_sources(view.db, source, pipeline)
+            op.grants.imply_view_sources(view.db, view.name, source, pipeline)
         return source, pipeline, collation
 
     def get(self, op: Operation, db: str, name: str) -> Collection | None:

@@ -15,6 +15,7 @@ from typing import Any, Self
 
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
+from pymongo.uri_parser import parse_uri
 
 from support.forking import PSDB, Process, start_psdb
 from support.server_bugs import LOGS
@@ -61,6 +62,11 @@ class Cluster:
             LOGS.watch(files, lambda: self.process.poll() is None)
         self.uri = self._read_line("PSDB is ready: ")
         self.ready_seconds = time.monotonic() - began
+
+    @property
+    def port(self) -> int:
+        """The port of the first router or member."""
+        return parse_uri(self.uri)["nodelist"][0][1]
 
     def _read_line(self, prefix: str) -> str:
         """Wait for a line of output that starts with `prefix`, and return the rest of it."""

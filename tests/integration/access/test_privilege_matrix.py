@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from integration.access import matrix
+from integration.access.conftest import deployments, is_router
 from psdb_base.errors import Code
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_server.auth.builtin_roles import OF_ADMIN, OF_EVERY_DATABASE
@@ -14,12 +15,13 @@ from psdb_server.auth.rules import INTERNAL, PUBLIC
 from psdb_server.dispatch.command import ALIASES
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
+guarded = deployments("up", "replica set")
 ROWS = matrix.read_rows()
 ABSENT = {Code.COMMAND_NOT_FOUND, Code.NOT_IMPLEMENTED}
 
 
 def test_roles_and_commands(guarded, root):
-    is_router = root.admin.command("hello").get("msg") == "isdbgrid"
+    through_router = is_router(root)
     matrix.create_users(root)
     wrong, compared = [], 0
     with ExitStack() as stack:
@@ -27,7 +29,7 @@ def test_roles_and_commands(guarded, root):
             role: stack.enter_context(matrix.connect(guarded.port, role)) for role in matrix.ROLES
         }
         for row in ROWS:
-            expected = row.router if is_router else row.member
+            expected = row.router if through_router else row.member
             if expected is None:
                 continue
             codes = {role: matrix.error_code(client, row) for role, client in clients.items()}

@@ -15,6 +15,7 @@ from pymongo.write_concern import WriteConcern
 
 from e2e.cluster.up import Cluster
 from support.certificates import Authority
+from support.errors import code_of
 from support.forking import run_psdb
 from support.servers import Server
 
@@ -128,6 +129,24 @@ def test_what_logs_nobody_in(
             somebody[db].command("authenticate", **{"mechanism": "MONGODB-X509"} | arguments)
         assert refused.value.code == code
         assert somebody.admin.command("connectionStatus")["authInfo"]["authenticatedUsers"] == []
+
+
+def test_a_subject_with_unusual_attributes(secure: Server, authority: Authority) -> None:
+    name = "UID=7+CN=m,serialNumber=42,title=Dr,GN=Ada,SN=King,street=Main,postalCode=12345"
+    authority.issue_for("unusual", name)
+    with client(secure, authority, "ada", username="root", password="p") as root:
+        root["$external"].command("createUser", name, roles=[])
+    with client(secure, authority, "unusual", authMechanism="MONGODB-X509") as unusual:
+        info = unusual.admin.command("connectionStatus")["authInfo"]
+        assert info["authenticatedUsers"] == [{"user": name, "db": "$external"}]
+
+
+def test_no_user_can_have_the_organization_of_the_servers(
+    secure: Server, authority: Authority
+) -> None:
+    with client(secure, authority, "ada", username="root", password="p") as root:
+        name = "CN=other,OU=servers,O=psdb tests"
+        assert code_of(root["$external"].command, "createUser", name, roles=[]) == 2
 
 
 def test_a_certificate_nobody_vouches_for(

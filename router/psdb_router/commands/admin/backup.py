@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_router.commands.admin.maintenance import all_servers, fsync_unlock, lock_cluster
 from psdb_router.commands.admin.settings import command_of
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
@@ -22,11 +23,31 @@ async def run_on_member(request: Request[Router]) -> Reply:
     return without_times(await channel.command("admin", command))
 
 
+async def begin(request: Request[Router]) -> Reply:
+    """Pin the files of one member, or those of all members as of one moment.
+
+    The router takes the `fsync` lock itself, because the role `backup` does not include it.
+    """
+    if "member" in request.args:
+        return await run_on_member(request)
+    rows = await request.node.routing.shard_rows()
+    skipped = {row["_id"]: row["engine"]["name"] for row in rows if "engine" in row}
+    await lock_cluster(request)
+    try:
+        members = {
+            name: without_times(await server.command("admin", {"_psdbBackupBegin": 1}))
+            for name, server in await all_servers(request)
+        }
+    finally:
+        await fsync_unlock(request)
+    return {"members": members, "skipped": skipped}
+
+
 COMMANDS = (
     Command(
         "_psdbBackupBegin",
-        run_on_member,
-        (_MEMBER,),
+        begin,
+        (Field("member", "string"),),
         admin_only=True,
         help="Internal: begin a backup.",
     ),

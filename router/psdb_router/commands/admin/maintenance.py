@@ -20,18 +20,18 @@ async def fsync(request: Request[Router]) -> Reply:
     """Flush every shard to its data files, or lock the cluster against writes."""
     router = request.node
     if request.args.get("lock"):
-        return await _lock(request)
+        return await lock_cluster(request)
     replies = dict(await router.routing.broadcast("admin", {"fsync": 1}))
     raw = {shard: {"numFiles": reply["numFiles"], "ok": 1.0} for shard, reply in replies.items()}
     return {"numFiles": 1, "all": {"raw": raw}}
 
 
-async def _all_servers(request: Request[Router]) -> list[tuple[str, Shard]]:
+async def all_servers(request: Request[Router]) -> list[tuple[str, Shard]]:
     routing = request.node.routing
     return list(({CONFIG: routing.config} | dict(await routing.shards())).items())
 
 
-async def _lock(request: Request[Router]) -> Reply:
+async def lock_cluster(request: Request[Router]) -> Reply:
     """Lock the config server and every shard, or none."""
     command: Document = {
         "fsync": 1,
@@ -41,7 +41,7 @@ async def _lock(request: Request[Router]) -> Reply:
     locked: list[Shard] = []
     count = 0
     try:
-        for _name, channel in await _all_servers(request):
+        for _name, channel in await all_servers(request):
             reply = await channel.command("admin", command)
             locked.append(channel)
             count = max(count, reply["lockCount"])
@@ -56,7 +56,7 @@ async def fsync_unlock(request: Request[Router]) -> Reply:
     """Release one `fsync` lock on the config server and on every shard."""
     count = 0
     failure: MongoError | None = None
-    for _name, channel in await _all_servers(request):
+    for _name, channel in await all_servers(request):
         try:
             reply = await channel.command("admin", {"fsyncUnlock": 1})
             count = max(count, reply["lockCount"])

@@ -48,7 +48,9 @@ def pipeline_for(request: Request[Router], error: MongoError) -> Request[Router]
     message = Message(build_op_msg(number, 0, raw), number, 0, OP_MSG, 0, raw, decoded=command)
     message.grants = grants = request.op.grants
     if grants is not None:
-        grants.imply_view_sources(request.db, command["aggregate"], view["pipeline"])
+        grants.imply_view_sources(
+            request.db, request.target, command["aggregate"], view["pipeline"]
+        )
     return replace(
         request,
         command=request.node.table["aggregate"],

@@ -1,0 +1,124 @@
+"""SCRAM input, the localhost exception, and tools and secrets under narrow roles."""
+
+from __future__ import annotations
+
+import signal
+from base64 import b64decode, b64encode
+
+import bson
+import pytest
+from pymongo import MongoClient
+
+from e2e.cluster.up import Cluster
+from integration.access.conftest import deployment, logged_in
+from psdb.testing import Standalone
+from support.errors import code_of
+from support.forking import run_psdb
+from support.servers import Server
+from support.waiting import wait_until
+
+NONCE = b",r=abcdefghijkl"
+
+
+def sasl_start(server, payload):
+    with MongoClient(server.uri, directConnection=True) as anonymous:
+        return anonymous.admin.command("saslStart", mechanism="SCRAM-SHA-256", payload=payload)
+
+
+@pytest.mark.parametrize(
+    "header", [b"n,,n=root", b"n,a=root,n=root", b"n,a=,n=root", b"y,,n=a=2C=3D"]
+)
+def test_valid_first_messages(guarded, header):
+    assert sasl_start(guarded, header + NONCE)["payload"].startswith(NONCE[1:])
+
+
+@pytest.mark.parametrize(
+    ("payload", "code"),
+    [
+        (b"n,a=other,n=root" + NONCE, 18),
+        (b"n,,n=ro=ot" + NONCE, 18),
+        (b"n,,n=root=" + NONCE, 18),
+        (b"n,,n=root=2c" + NONCE, 18),
+        ("!!!", 10270),
+        (5, 2),
+    ],
+)
+def test_invalid_first_messages(guarded, payload, code):
+    assert code_of(sasl_start, guarded, payload) == code
+
+
+def test_a_base64_payload_gets_a_base64_reply(guarded):
+    reply = sasl_start(guarded, b64encode(b"n,,n=root" + NONCE).decode())
+    assert type(reply["payload"]) is str
+    assert b64decode(reply["payload"]).startswith(NONCE[1:])
+
+
+@pytest.mark.parametrize(("password", "code"), [("a\x07", 50692), ("\u00ad", 50692), ("", 50687)])
+def test_passwords_that_saslprep_rejects(root, password, code):
+    assert code_of(root.admin.command, "createUser", "odd", pwd=password, roles=[]) == code
+    assert code_of(root.admin.command, "updateUser", "root", pwd=password) == code
+
+
+def test_shutdown_needs_its_privilege(guarded, root):
+    roles = ["clusterManager", "clusterMonitor", "dbAdminAnyDatabase", "restore", "backup"]
+    root.admin.command("createUser", "operator", pwd="p", roles=roles)
+    with logged_in(guarded, "operator") as operator:
+        assert code_of(operator.admin.command, "shutdown") == 13
+
+
+def test_the_backup_role_can_take_a_backup(guarded, root, tmp_path):
+    root.admin.command("createUser", "saver", pwd="p", roles=["backup"])
+    root.admin.command("createUser", "reader", pwd="p", roles=["readAnyDatabase", "hostManager"])
+    root.x.saved.insert_one({"name": "kept in the backup"})
+    uri = f"mongodb://{{}}:p@127.0.0.1:{guarded.port}/"
+    done = run_psdb("backup", "--uri", uri.format("saver"), str(tmp_path / "a"))
+    assert done.returncode == 0, done.stderr
+    assert any(b"kept in the backup" in file.read_bytes() for file in tmp_path.rglob("*.jsonl"))
+    # The files include the credentials of all users, which this one may not read.
+    assert run_psdb("backup", "--uri", uri.format("reader"), str(tmp_path / "b")).returncode != 0
+
+
+def test_localhost_exception(tmp_path):
+    with Cluster(tmp_path / "data", "--auth", "--replset", "rs0") as cluster:
+        local = cluster.client()
+        assert local.admin.command("replSetGetStatus")["set"] == "rs0"
+        assert local.list_database_names() == []
+        assert code_of(local.x.c.find_one) == 13
+        assert code_of(local.admin.command, "serverStatus") == 13
+        assert code_of(local.x.command, "createUser", "u", pwd="p", roles=[]) == 13
+        assert code_of(local.admin.command, "createRole", "r", privileges=[], roles=[]) == 13
+        root = [{"role": "root", "db": "admin"}]
+        local["$external"].command("createUser", "CN=ada", roles=root)
+        assert code_of(local.admin.command, "replSetGetStatus") == 13
+        assert code_of(local.admin.command, "createUser", "second", pwd="p", roles=root) == 13
+
+
+def test_the_oplog_hides_the_password_of_an_external_shard(tmp_path):
+    dbpath = tmp_path / "config"
+    arguments = ["configsvr", "--replSet", "config", "--dbpath", str(dbpath)]
+    with Standalone() as engine, Server(arguments, dbpath) as server:
+        engine.client().admin.command("createUser", "far", pwd="far secret", roles=["root"])
+        with MongoClient(server.uri, directConnection=True) as config:
+            members = [{"_id": 0, "host": f"127.0.0.1:{server.port}"}]
+            settings = {"_id": "config", "configsvr": True, "members": members}
+            config.admin.command("replSetInitiate", settings)
+            wait_until(lambda: config.admin.command("hello")["isWritablePrimary"])
+            config.admin.command("addShard", engine.members[0], user="far", pwd="far secret")
+            assert config.config["system.shardLogins"].find_one()["login"]["pwd"] == "far secret"
+            oplog = b"".join(map(bson.encode, config.local["oplog.rs"].find()))
+    assert b"config.shards" in oplog
+    assert b"far secret" not in oplog
+
+
+@pytest.mark.long
+def test_a_router_refuses_users_whose_roles_it_cannot_refresh(tmp_path):
+    with deployment("two shards", tmp_path / "data") as cluster, logged_in(cluster, "root") as root:
+        root.x.c.insert_one({"_id": 1})
+        (config,) = (row for row in cluster.processes() if row["role"] == "configsvr")
+        cluster.signal(f"127.0.0.1:{config['port']}", signal.SIGSTOP)
+        try:
+            assert root.x.c.find_one() == {"_id": 1}
+            root.admin.command("invalidateUserCache")
+            assert code_of(root.x.command, "find", "c") == 133
+        finally:
+            cluster.signal(f"127.0.0.1:{config['port']}", signal.SIGCONT)
